@@ -3,7 +3,7 @@
 use std::iter::Sum;
 use std::ops::{Add, AddAssign, Neg, Sub};
 
-use crate::namespace::{Amount, BucketRow, Quota, Reservation, Usage};
+use crate::namespace::{Amount, BucketRow, OrphanRow, Quota, Reservation, Usage};
 
 impl Add for Usage {
     type Output = Self;
@@ -141,6 +141,13 @@ impl Quota {
             space: free(self.space, used.space),
             names: free(self.names, used.names),
         }
+    }
+}
+
+impl OrphanRow {
+    /// Whether it is a deleted file that its bucket keeps, and that no session has open.
+    pub fn is_only_kept(&self) -> bool {
+        !self.kept_in.is_empty() && self.sessions.is_empty()
     }
 }
 

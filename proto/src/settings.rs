@@ -72,6 +72,7 @@ settings! {
     ObjectLock in object_lock,
     Encryption in encryption,
     PublicAccessBlock in public_access_block,
+    Undelete in undelete,
     Ownership in ownership,
     Journal in journal,
     Lifecycle,

@@ -9,7 +9,7 @@ use ozone_client::wire::hdds::DefaultReplicationConfig;
 use ozone_client::wire::om::ozone_obj::ObjectType;
 use ozone_client::wire::om::{BucketArgs, BucketInfo, BucketLayoutProto, StorageTypeProto};
 use ozone_client::wire::settings::{
-    BucketSetting, Encryption, Journal, ObjectLock, TypedSetting, Versioning,
+    BucketSetting, Encryption, Journal, ObjectLock, SettingKind, TypedSetting, Versioning,
 };
 use serde::Serialize;
 
@@ -22,6 +22,7 @@ use crate::sh::acl::AclCommand;
 use crate::sh::clone::CloneBucket;
 use crate::sh::conversion::{self, ConversionView};
 use crate::sh::journal::{JournalOptions, JournalView};
+use crate::sh::kept_files::{Retention, UndeleteView};
 use crate::sh::lifecycle::LifecycleCommand;
 use crate::sh::object_lock::{DefaultView, SetObjectLock};
 use crate::sh::page::ListOptions;
@@ -57,6 +58,9 @@ pub(crate) enum BucketCommand {
         user: Option<String>,
         #[command(flatten)]
         journal: JournalOptions,
+        /// Keep deleted and replaced files for this time, such as 7d; off removes those that are kept
+        #[arg(long, value_name = "DURATION|off")]
+        undelete: Option<Retention>,
     },
     /// Keep replaced and deleted keys of an object-store bucket as versions, or stop that
     SetVersioning {
@@ -160,6 +164,9 @@ pub(crate) struct Create {
     /// Keep replaced and deleted keys as versions; needs --layout obs
     #[arg(long)]
     versioning: bool,
+    /// Keep deleted and replaced files for this time, such as 7d (see `ozone undelete`)
+    #[arg(long, value_name = "DURATION")]
+    undelete: Option<Retention>,
     /// Allow retention and legal holds. The default layout is then obs, which gets versioning too
     #[arg(long)]
     object_lock: bool,
@@ -229,8 +236,12 @@ impl BucketCommand {
                 target,
                 user,
                 journal,
+                undelete,
             } => {
                 journal.update(&target.uri, shell).await?;
+                if let Some(retention) = undelete {
+                    target.set_undelete(retention, shell).await?;
+                }
                 target.set_owner(user, shell).await
             }
             Self::SetReplicationConfig {
@@ -294,6 +305,8 @@ impl Create {
         }
         info.settings
             .extend(self.journal.over(None, gdpr).map(BucketSetting::from));
+        info.settings
+            .extend(self.undelete.and_then(|it| it.0).map(Into::into));
         client.objects().create_bucket_with(info).await?;
         match self.verbose {
             true => self.target.info(shell).await,
@@ -359,6 +372,16 @@ impl Target {
         let (volume, bucket) = address.bucket()?;
         let objects = shell.client(&address).await?.objects();
         Ok(objects.set_bucket_setting(volume, bucket, setting).await?)
+    }
+
+    async fn set_undelete(&self, Retention(value): Retention, shell: &Shell<'_>) -> Result<()> {
+        let address = shell.address(&self.uri).await?;
+        let (volume, bucket) = address.bucket()?;
+        let objects = shell.client(&address).await?.objects();
+        let (kind, value) = (SettingKind::Undelete, value.map(Into::into));
+        Ok(objects
+            .change_bucket_setting(volume, bucket, kind, value)
+            .await?)
     }
 
     async fn set_encryption_key(self, key: String, shell: &Shell<'_>) -> Result<()> {
@@ -509,6 +532,8 @@ struct FullView {
     object_lock: Option<DefaultView>,
     #[serde(skip_serializing_if = "Option::is_none")]
     journal: Option<JournalView>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    undelete: Option<UndeleteView>,
     link: bool,
 }
 
@@ -554,6 +579,7 @@ impl From<BucketInfo> for FullView {
             conversion: info.conversion.as_deref().map(Into::into),
             object_lock: ObjectLock::find(&info.settings).map(Into::into),
             journal: Journal::find(&info.settings).map(Into::into),
+            undelete: UndeleteView::of(&info),
             link: false,
             metadata: pairs(info.metadata),
             volume_name: info.volume_name,

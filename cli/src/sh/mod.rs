@@ -6,6 +6,7 @@ mod clone;
 mod conversion;
 mod draft;
 mod journal;
+mod kept_files;
 mod key;
 mod lifecycle;
 mod object_lock;

@@ -14,12 +14,17 @@ use ozone_proto::om::{
     Status, UserSummary, VolumeInfo,
 };
 use ozone_proto::scm::CertificateList;
+use ozone_proto::settings::Undelete;
 
-use super::{AclTarget, KeyName, NewBucket, Objects, Page, call};
+use super::{AclTarget, KeyName, LAYOUT_OF_0_5, NewBucket, Objects, Page, call};
 use crate::{ClientError, Result};
 
 /// The rights of a user on the S3 volume. As in S3, everyone with a key may create buckets.
 const VOLUME_RIGHTS: u32 = READ | LIST | CREATE;
+/// The bucket of a new user keeps deleted files for a day.
+const UNDELETE: Undelete = Undelete {
+    retention_ms: 24 * 3_600_000,
+};
 
 /// Counts the valid certificates of each user in SCM's list.
 pub fn certificates_by_user(list: CertificateList) -> BTreeMap<String, u32> {
@@ -176,8 +181,10 @@ impl Objects {
 
     async fn ensure_own_bucket(&self, user: &UserSummary, volume: &str) -> Result<()> {
         let bucket = &user.row.bucket;
+        let is_finalized = self.services().await?.layout_version() > LAYOUT_OF_0_5;
         let new = NewBucket {
             owner: Some(user.name.clone()),
+            settings: Vec::from_iter(is_finalized.then(|| UNDELETE.into())),
             // Many users may share a primary group.
             acls: Some(Vec::new()),
             ..Default::default()

@@ -124,6 +124,7 @@ pub use keys::decimal::*;
 pub use keys::drafts::*;
 pub use keys::former_directories::*;
 pub use keys::journal::*;
+pub use keys::kept_files::*;
 pub use keys::named::*;
 pub use schema::*;
 pub use values::*;

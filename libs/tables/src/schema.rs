@@ -11,10 +11,10 @@ use ozone_proto::namespace::{
     AssignmentRow, BackfillRow, BlockRefRow, BlockRow, BucketLocksRow, BucketRow, BucketRules,
     ClockRow, ConversionRow, DelegationToken, DeletedRow, DraftRow, ExtentSegment, FileLocksRow,
     FragmentedRow, FreedBlockRow, GarbageTotals, HeldRow, InodeRef, InodeRow, JournalBlock,
-    JournalRow, KeptDraftRow, LoanRow, LocationRow, MoveRecords, MultipartRow, OpenBlockRow,
-    OpenKeyRow, OrphanRow, OwnerUsage, PackQueueRow, PartRow, PrefixRow, RelocationRow,
-    RetryCacheClientRow, RetryCacheRow, S3SecretRow, SessionRow, SnapshotRow, TrimRow,
-    UnconvertedRow, Usage, UserRow, VolumeRow, WriteLeaseRow, WrittenRow,
+    JournalRow, KeptDraftRow, KeptFileRow, KeptUsageRow, LoanRow, LocationRow, MoveRecords,
+    MultipartRow, OpenBlockRow, OpenKeyRow, OrphanRow, OwnerUsage, PackQueueRow, PartRow,
+    PrefixRow, RelocationRow, RetryCacheClientRow, RetryCacheRow, S3SecretRow, SessionRow,
+    SnapshotRow, TrimRow, UnconvertedRow, Usage, UserRow, VolumeRow, WriteLeaseRow, WrittenRow,
 };
 use ozone_proto::restore::{Departure, RestoreJob};
 use ozone_proto::settings::BucketSetting;
@@ -26,6 +26,7 @@ use crate::keys::decimal::*;
 use crate::keys::drafts::*;
 use crate::keys::former_directories::*;
 use crate::keys::journal::*;
+use crate::keys::kept_files::*;
 use crate::keys::named::*;
 use crate::values::{Counter, VolumeName};
 
@@ -184,6 +185,14 @@ pub const ASSIGNMENT: Table<AssignmentKey, AssignmentRow> = Table::queue(PACKING
 pub const DRAFT: Table<DraftKey, DraftRow> = Table::queue(PACKING_QUEUE.name());
 /// The abandoned drafts, in [`INODE`] or in [`ORPHAN`].
 pub const KEPT_DRAFT: Table<KeptDraftKey, KeptDraftRow> = Table::new(META.name);
+/// The removed names that buckets keep, by path.
+pub const KEPT_FILE: Table<KeptFileKey, KeptFileRow> = Table::queue(PACKING_QUEUE.name());
+/// The same names, the oldest first.
+pub const KEPT_AGE: Table<KeptAgeKey, KeptFileKey> = Table::queue(PACKING_QUEUE.name());
+/// The same names, by inode.
+pub const KEPT_INODE: Table<KeptInodeKey, KeptFileKey> = Table::queue(PACKING_QUEUE.name());
+/// Their number, and the space of their files.
+pub const KEPT_USAGE: Table<KeptUsageKey, KeptUsageRow> = Table::new(META.name);
 /// The state of conversion in each bucket.
 pub const CONVERSION: Table<ConversionKey, ConversionRow> = Table::new(META.name);
 

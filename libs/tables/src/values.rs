@@ -5,6 +5,7 @@ use ozone_proto::namespace::{BucketRow, InodeRow, InodeShare, MirrorState};
 use ozone_proto::settings::Versioning;
 
 use crate::keys::decimal::InodeKey;
+use crate::keys::kept_files::KeptFileKey;
 use crate::keys::named::{AccessId, BucketKey, SnapshotKey, UserKey};
 
 /// A number of 8 bytes, big endian.
@@ -61,7 +62,14 @@ macro_rules! keys_as_values {
     )*};
 }
 
-keys_as_values!(AccessId, BucketKey, InodeKey, SnapshotKey, UserKey);
+keys_as_values!(
+    AccessId,
+    BucketKey,
+    InodeKey,
+    KeptFileKey,
+    SnapshotKey,
+    UserKey
+);
 
 /// The fields of a [`BucketRow`] that locate its content.
 #[derive(prost::Message)]

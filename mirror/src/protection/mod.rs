@@ -96,7 +96,8 @@ pub(crate) struct Protections {
 
 impl Protections {
     /// Returns those of a bucket without a policy.
-    pub(crate) fn of_settings(settings: Vec<BucketSetting>) -> Self {
+    pub(crate) fn of_settings(mut settings: Vec<BucketSetting>) -> Self {
+        settings.retain(|it| SETTINGS.iter().any(|(kind, _)| it.kind() == *kind));
         Self {
             settings,
             ..Self::default()

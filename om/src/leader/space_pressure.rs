@@ -1,6 +1,6 @@
 //! Whether the datanodes are short of space. The leader then frees garbage without its usual delays.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ozone_proto::namespace::{GarbageTotals, StatFsResponse};
@@ -17,6 +17,10 @@ pub(crate) struct SpacePressure {
     /// The monotonic time until which space counts as short.
     until: Mutex<Duration>,
     is_compaction_off: AtomicBool,
+    /// The space of all kept files, with their copies.
+    kept: AtomicU64,
+    /// Whether a writer has found the disks full since kept files last gave way.
+    has_refusal: AtomicBool,
 }
 
 impl SpacePressure {
@@ -46,7 +50,22 @@ impl SpacePressure {
     pub(crate) fn raise_if_plausible(&self, space: &StatFsResponse, now: Duration) {
         if space.available < space.capacity / MAX_FREE_SHARE {
             self.raise(now);
+            self.has_refusal.store(self.kept() > 0, Ordering::Relaxed);
         }
+    }
+
+    /// Returns whether a writer has reported full disks since the last call.
+    pub(crate) fn take_refusal(&self) -> bool {
+        self.has_refusal.swap(false, Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_kept(&self, space: u64) {
+        self.kept.store(space, Ordering::Relaxed);
+    }
+
+    /// Returns the space that kept files would give up.
+    pub(crate) fn kept(&self) -> u64 {
+        self.kept.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_high(&self, now: Duration) -> bool {

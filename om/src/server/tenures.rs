@@ -29,6 +29,7 @@ use crate::workers::drafts::{DraftCleanup, DraftExpiry};
 use crate::workers::identities::IdentityWatch;
 use crate::workers::inline_packing::worker::InlinePacker;
 use crate::workers::issuer_keys::IssuerKeys;
+use crate::workers::kept_files::KeptFileCleanup;
 use crate::workers::lifecycle::LifecycleWorker;
 use crate::workers::missing_copies::MissingCopySearch;
 use crate::workers::moves::follower::MoveFollower;
@@ -185,6 +186,7 @@ impl Tenures {
             interval: duration("ozone.snapshot.deleting.service.interval")?,
         });
         workers.spawn(DraftCleanup::new(runner.clone()));
+        workers.spawn(KeptFileCleanup::new(runner.clone()));
         workers.spawn(DraftExpiry {
             runner: runner.clone(),
             age: duration("ozone.om.draft.expire.threshold")?,

@@ -13,6 +13,7 @@ pub(crate) mod identities;
 pub mod inline_packing;
 pub(crate) mod issuer_keys;
 mod journals;
+pub(crate) mod kept_files;
 pub(crate) mod lifecycle;
 pub(crate) mod missing_copies;
 pub(crate) mod moves;

@@ -18,6 +18,7 @@ mod history;
 mod inline_packing;
 mod invariants;
 mod journal;
+mod kept_files;
 mod lifecycle;
 mod locations;
 mod locks;

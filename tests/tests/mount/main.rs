@@ -17,6 +17,7 @@ mod extent_maps;
 mod file_servers;
 mod finished;
 mod inline_packing;
+mod kept_files;
 mod large_files;
 mod large_inodes;
 mod locks;

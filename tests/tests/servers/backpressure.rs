@@ -74,6 +74,22 @@ fn an_open_file_is_overwritten_beyond_the_capacity_of_the_disks() {
 }
 
 #[test]
+fn kept_files_give_way_before_the_disks_refuse_a_write() {
+    let it = Fixture::start();
+    let keep = ["sh", "bucket", "update", "--undelete", "1d", "vol/bucket"];
+    assert!(it.cluster.ozone(&keep).status.success());
+    let content = bytes(1, 16 * MIB);
+    for n in 0..=DISK / content.len() {
+        let path = it.bucket.join(format!("build{n}"));
+        write_durably(&path, &content).unwrap();
+        fs::remove_file(path).unwrap();
+    }
+    let info = it.cluster.ozone(&["sh", "bucket", "info", "vol/bucket"]);
+    let info: serde_json::Value = serde_json::from_slice(&info.stdout).unwrap();
+    assert!(info["undelete"]["keptFiles"].as_u64() > Some(1), "{info}");
+}
+
+#[test]
 fn two_full_datanodes_refuse_the_mount_and_s3_until_a_file_is_deleted() {
     let it = Fixture::start();
     let gateway = Gateway::start(&it.cluster, "bilbo");

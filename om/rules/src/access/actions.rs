@@ -65,7 +65,7 @@ pub(super) fn of_version(action: &str) -> &str {
 pub fn of_setting(kind: SettingKind) -> Option<(&'static str, &'static str)> {
     Some(match kind {
         SettingKind::Unknown | SettingKind::SnapshotSchedule => return None,
-        SettingKind::Journal => return None,
+        SettingKind::Journal | SettingKind::Undelete => return None,
         SettingKind::Versioning => ("getbucketversioning", "putbucketversioning"),
         SettingKind::ObjectLock => (
             "getbucketobjectlockconfiguration",

@@ -16,6 +16,7 @@ use ozone_tables::{BucketKey, Counter, InodeKey, NextIdKey, RootKey, VolumeKey};
 
 use crate::error::{OmError, Result, refuse};
 use crate::state::limits::MAX_DEPTH;
+use crate::state::namespace::kept_files::Keeping;
 use crate::state::namespace::{self, Level, ROW_VERSION, Slot, StoredInode, bucket_layout};
 use crate::state::principal::Principal;
 use crate::state::retry_cache::ClientId;
@@ -161,6 +162,7 @@ impl CommandContext {
             command: self,
             inline_values: 0,
             kept_drafts: Cell::new(0),
+            keeping: Keeping::default(),
             bypasses_governance: false,
             is_mirror: false,
             reachable_dirs: HashSet::new(),
@@ -188,6 +190,7 @@ pub struct Apply<'a> {
     pub inline_values: u64,
     /// Number of abandoned drafts that the operation has visited.
     pub kept_drafts: Cell<usize>,
+    pub(crate) keeping: Keeping,
     /// Whether the caller has asked to override governance retention, and may do so.
     pub bypasses_governance: bool,
     /// Whether the operation has shown the token of a mirror's target.

@@ -272,7 +272,7 @@ pub fn advance(apply: &mut Apply<'_>, step: &AssignmentStep) -> Result<usize> {
             break;
         }
         taken += 1;
-        let found = match namespace::find(apply, file) {
+        let found = match namespace::find_even_if_kept(apply, file) {
             Ok(found) => found,
             Err(fault) if !fault.is_refusal() => return Err(fault),
             Err(_) => continue,

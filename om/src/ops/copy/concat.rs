@@ -17,7 +17,7 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 use crate::state::content::write_lease;
 use crate::state::limits;
-use crate::state::namespace::{self, StoredInode, bucket_layout, unlink};
+use crate::state::namespace::{self, StoredInode, bucket_layout, kept_files, unlink};
 use crate::state::target::Target;
 
 const MAX_SOURCES: usize = 1000;
@@ -107,7 +107,9 @@ impl WriteOperation for ConcatRequest {
         commit::write(&change, apply, |_, _, stored| Ok(stored.to_vec()))?;
         for (at, source) in self.sources.iter().enumerate() {
             let (dir, found) = named_file(apply, source, bucket)?;
-            unlink::drop_name(apply, &dir, &source.name, found, self.holders.get(at))?;
+            kept_files::without(apply, |apply| {
+                unlink::drop_name(apply, &dir, &source.name, found, self.holders.get(at))
+            })?;
             apply.touch_directory(&dir, 0)?;
         }
         Ok(ConcatResponse {})

@@ -8,7 +8,7 @@ use crate::error::{Result, refuse};
 use crate::ops::draft;
 use crate::state::apply::{Apply, without_location};
 use crate::state::journal;
-use crate::state::namespace::{StoredInode, unlink, versions};
+use crate::state::namespace::{StoredInode, kept_files, unlink, versions};
 
 /// The reply has the object id of the target. Fails with `CROSS_DEVICE` if the caller has to copy the data.
 pub(crate) fn apply(
@@ -56,7 +56,9 @@ fn move_inode(
             object_id: copy.row.object_id,
             sessions: Vec::new(),
         };
-        unlink::drop_name(apply, root, &request.from_name, copy, Some(&unseen))?;
+        kept_files::without(apply, |apply| {
+            unlink::drop_name(apply, root, &request.from_name, copy, Some(&unseen))
+        })?;
     }
     (row.has_moved, row.ctime_ns) = (true, apply.time_ns);
     draft::install(

@@ -13,7 +13,7 @@ use crate::ops::operation::{
 use crate::state::apply::Apply;
 use crate::state::content::etag;
 use crate::state::journal;
-use crate::state::namespace::{self, Slot, drafts};
+use crate::state::namespace::{self, Slot, drafts, kept_files};
 use crate::state::target::Target;
 use crate::state::unfinished;
 use crate::store::layout_version::Feature;
@@ -110,7 +110,14 @@ pub(super) fn publish(
         object_id: record.base_id,
         sessions: Vec::new(),
     });
-    super::install(apply, root, &name, row, unseen.as_ref().or(holders))?;
+    let mut install = |apply: &mut Apply<'_>| {
+        super::install(apply, root, &name, row, unseen.as_ref().or(holders))
+    };
+    match record.has_one_writer || displaces {
+        true => install(apply)?,
+        // An edit in place replaces no file, however often it is published.
+        false => kept_files::without(apply, install)?,
+    }
     // An fsync publishes too, so the content need not be finished.
     if record.base_id == 0 {
         journal::record(apply, JournalOperation::Create, (root, &name), row)?;

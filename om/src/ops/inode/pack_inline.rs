@@ -82,7 +82,7 @@ fn pack_file(apply: &mut Apply<'_>, block: &BlockSource, file: &PackedFile) -> R
         return Ok(0);
     };
     let location = queued.location.clone().unwrap_or_default();
-    let found = match namespace::find(apply, &location) {
+    let found = match namespace::find_even_if_kept(apply, &location) {
         Ok(found) if namespace::kind(&found.row) == InodeKind::File => found,
         Err(fault) if !fault.is_refusal() => return Err(fault),
         // The file was deleted in the meantime. Purging removes its inline values.

@@ -17,7 +17,7 @@ use crate::state::apply::Apply;
 use crate::state::content::block_refs::Referrer;
 use crate::state::content::{block_usage, file_map};
 use crate::state::journal::tree::purged;
-use crate::state::namespace::{self, unlink};
+use crate::state::namespace::{self, kept_files, unlink};
 use crate::state::{journal, open_keys, usage};
 use crate::tables;
 
@@ -67,6 +67,9 @@ pub fn apply(request: &PurgeRequest, apply: &mut Apply<'_>) -> Result<PurgeRespo
         block_usage::update_totals(apply, |totals| {
             totals.freed_deletion = totals.freed_deletion.max(request.freed_deletion);
         })?;
+    }
+    if let Some(surplus) = &request.kept_files {
+        kept_files::surplus::remove(apply, surplus)?;
     }
     open_keys::expire(apply, decoded(&request.open_keys))?;
     for key in decoded(&request.uploads) {
@@ -159,6 +162,7 @@ fn expand(
     let entries = ChildKey::in_directory(&dir);
     for (child, row) in tables::DIRECTORY.scan(apply, &entries, *left)? {
         purged::remember(apply, &dir, child.name(), &row)?;
+        kept_files::add_directory(apply, (&dir, child.name()), row.id())?;
         apply.delete(tables::DIRECTORY, &child);
         apply.log_entry_change(*key, child.name());
         usage::limits::remove_directory(apply, &dir, row.id())?;

@@ -23,6 +23,7 @@ use crate::ops::operation::{
 use crate::state::apply::{Apply, without_location};
 use crate::state::arrival;
 use crate::state::content::packing_queue;
+use crate::state::namespace::kept_files::{self, Removal};
 use crate::state::namespace::{
     self, ROW_VERSION, StoredInode, bucket_layout, implied, links, markers, unlink, versions,
 };
@@ -303,7 +304,15 @@ fn replace(
             super::unlink::detach_directory(apply, &moves.to, moves.to_name, ObjectId(id))?;
             0
         }
-        (false, false) => unlink::remove_name(apply, &moves.to, moves.to_name, target, keep)?.nlink,
+        (false, false) => {
+            kept_files::add(
+                apply,
+                (&moves.to, moves.to_name),
+                &target.row,
+                Removal::Replaced,
+            )?;
+            unlink::remove_name(apply, &moves.to, moves.to_name, target, keep)?.nlink
+        }
     };
     Ok((id, left))
 }

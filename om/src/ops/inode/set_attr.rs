@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, HashSet};
 
 use ozone_model::acl::{self, Acl, Tag};
 use ozone_model::{ContentUsage, CopiedBits, NativeAcl, PosixAcl};
-use ozone_proto::namespace::{InodeKind, InodeRow, SetAttrRequest, SetAttrResponse, XAttr};
+use ozone_proto::namespace::{
+    InodeKind, InodeRef, InodeRow, OpenHolders, SetAttrRequest, SetAttrResponse, XAttr,
+};
 use ozone_proto::om::Status;
-use ozone_tables::FileId;
+use ozone_tables::{FileId, InodeKey};
 
 use crate::access::rights::{Access, Mounts, Right};
-use crate::error::{OmError, Result, refuse};
+use crate::error::{OmError, Result, refuse, unless_refused};
 use crate::leader::grants::Leasable;
 use crate::ops::draft;
 use crate::ops::operation::{
@@ -22,7 +24,8 @@ use crate::state::content::file_map::{self, Change};
 use crate::state::content::{fencing, write_lease};
 use crate::state::journal;
 use crate::state::limits;
-use crate::state::namespace::{self, Slot, implied, markers, prefixes, unlink};
+use crate::state::namespace::kept_files::{self, Removal};
+use crate::state::namespace::{self, Slot, StoredInode, implied, links, markers, prefixes, unlink};
 use crate::state::object_lock;
 use crate::state::target::Target;
 use crate::state::unfinished;
@@ -156,6 +159,13 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
         return draft::names::set_directory_attr(request, dir, prefix, apply);
     }
     check_expected_owner(request, &found.row)?;
+    if request
+        .size
+        .is_some_and(|it| request.is_first_step.unwrap_or(it == 0))
+        && !request.accessed
+    {
+        keep_content(apply, location, &found)?;
+    }
     let mut row = found.row;
     if request.accessed {
         row.atime_ns = apply.time_ns;
@@ -226,6 +236,46 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
     Ok(SetAttrResponse {
         inode: Some(namespace::inode(dir, &location.name, row)),
     })
+}
+
+/// Precedes the truncation to nothing with which `cp` and `>` replace a file: keeps a copy that shares its blocks.
+fn keep_content(apply: &mut Apply<'_>, location: &InodeRef, found: &StoredInode) -> Result<()> {
+    let (root, old) = (namespace::dir_of(location.dir.as_ref())?, &found.row);
+    if old.kind() != InodeKind::File || old.size == 0 {
+        return Ok(());
+    }
+    let Some((parent, name)) = links::current_name(apply, location, found)? else {
+        return Ok(());
+    };
+    let dir = root.with_parent(parent);
+    if !kept_files::are_kept(apply, &dir)? {
+        return Ok(());
+    }
+    let (object_id, work) = (apply.next_id()?, apply.command.work());
+    let Some(copy) = unless_refused(draft::copy(apply, &dir, (&name, object_id), old))? else {
+        // The map is too long for one command.
+        apply.command.take_back(work);
+        return Ok(());
+    };
+    let row = InodeRow {
+        nlink: 0,
+        lock: None,
+        ..copy
+    };
+    kept_files::add(apply, (&dir, &name), &row, Removal::Replaced)?;
+    let slot = Slot::Orphan(InodeKey::of(&dir, row.id()));
+    let unopened = OpenHolders {
+        object_id,
+        sessions: Vec::new(),
+    };
+    unlink::dispose(
+        apply,
+        &dir,
+        &name,
+        StoredInode { slot, row },
+        Some(&unopened),
+    )
+    .map(drop)
 }
 
 fn set_times(

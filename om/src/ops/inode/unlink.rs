@@ -18,7 +18,7 @@ use crate::ops::operation::{
 use crate::ops::{bucket, volume};
 use crate::state::apply::{Apply, without_location};
 use crate::state::journal;
-use crate::state::namespace::{self, Level, Slot, StoredInode, unlink};
+use crate::state::namespace::{self, Level, Slot, StoredInode, kept_files, unlink};
 use crate::state::target::Target;
 use crate::state::unfinished;
 use crate::state::usage;
@@ -182,6 +182,7 @@ pub fn detach_directory(
         ..Default::default()
     };
     journal::record(apply, JournalOperation::Delete, (dir, name), &removed)?;
+    kept_files::add_directory(apply, (dir, name), id)?;
     apply.delete(tables::DIRECTORY, &ChildKey::of(dir, name));
     let below = usage::limits::remove_directory(apply, dir, id)?;
     namespace::locations::remove(apply, id, dir);

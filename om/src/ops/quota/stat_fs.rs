@@ -53,6 +53,14 @@ impl LeaderOperation for StatFsRequest {
                 leader.now(),
             );
         }
+        // Kept files give way to writers. One that has found the disks full waits for that, as for garbage.
+        let (kept, mut awaited) = (usable(leader.space_pressure.kept()), 0);
+        space.available += kept;
+        if !self.out_of_space {
+            space.with_spill += kept;
+        } else if leader.space_pressure.is_high(leader.now()) {
+            awaited = kept;
+        }
         let (limits, garbage) = leader
             .read(move |rows| Ok((quotas::above(rows, &dir)?, block_usage::totals(rows)?)))
             .await?;
@@ -93,7 +101,7 @@ impl LeaderOperation for StatFsRequest {
             files_free: names.map(|(free, _)| free),
             disks: Some(DiskSpace {
                 available: space.with_spill,
-                reclaimable: leader.space_pressure.reclaimable(&garbage, is_last_resort),
+                reclaimable: leader.space_pressure.reclaimable(&garbage, is_last_resort) + awaited,
             }),
             quota_available: room.map(usable),
             datanodes: Some(leader.blocks.cluster_size() as u32),

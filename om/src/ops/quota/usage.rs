@@ -62,11 +62,15 @@ impl ReadOperation for GetUsageRequest {
             Some(root) => bucket_of(rows, Some(root))?,
             None => namespace::bucket(rows, &self.volume, &self.bucket)?,
         };
-        let (usage, quota) = match self.key.trim_matches('/') {
-            "" => (bucket.usage(), bucket.quota()),
+        let (id, usage, quota) = match self.key.trim_matches('/') {
+            "" => (bucket.id().0, bucket.usage(), bucket.quota()),
             key => {
-                let (_, row) = key_path::directory(rows, &namespace::bucket_root(&bucket), key)?;
-                (row.usage.unwrap_or_default(), row.quota.unwrap_or_default())
+                let (id, row) = key_path::directory(rows, &namespace::bucket_root(&bucket), key)?;
+                (
+                    id,
+                    row.usage.unwrap_or_default(),
+                    row.quota.unwrap_or_default(),
+                )
             }
         };
         let inode = self
@@ -79,6 +83,7 @@ impl ReadOperation for GetUsageRequest {
                 .transpose()?,
             usage: Some(usage.without_link_balance()),
             quota: Some(quota),
+            kept: Some(usage::kept::below(rows, bucket.id(), id)?).filter(|it| it.names > 0),
             mode: bucket.quota_mode().into(),
             encrypts: bucket.encryption.is_some(),
             recount_due: bucket.is_recount_due(),

@@ -380,6 +380,7 @@ impl MonitorService {
                 snapshots: space::snapshots(rows, default_replication)?,
                 uploads: space::stale_uploads(rows, now_ms, stale_age)?,
                 drafts: space::abandoned_drafts(rows)?,
+                kept_files: space::dropped_kept_files(rows, now_ms)?,
                 mirrors: mirrors::lagging(rows, now_ms, max_mirror_lag)?,
                 ..LeaderReport::default()
             })
@@ -391,6 +392,7 @@ impl MonitorService {
             snapshots,
             uploads,
             drafts,
+            kept_files,
             mirrors,
             ..
         } = space.unwrap_or_default();
@@ -400,6 +402,7 @@ impl MonitorService {
             snapshots,
             uploads,
             drafts,
+            kept_files,
             mirrors,
             default_replication: default_replication.nodes() as u32,
             default_redundancy: Some(default_replication.into()),

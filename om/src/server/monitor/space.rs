@@ -7,14 +7,14 @@ use ozone_kv::Keys;
 use ozone_model::Redundancy;
 use ozone_proto::ids::{BucketId, VolumeId};
 use ozone_proto::monitor::{
-    AbandonedDrafts, ConversionReport, QuotaReport, SnapshotSpace, StaleUploads,
+    AbandonedDrafts, ConversionReport, DroppedKeptFiles, QuotaReport, SnapshotSpace, StaleUploads,
 };
 use ozone_proto::namespace::{Amount, BucketRow, SnapshotRow};
 
 use super::millis;
 use crate::error::Result;
 use crate::state::clock;
-use crate::state::namespace;
+use crate::state::namespace::{self, kept_files};
 use crate::state::snapshots::holds;
 use crate::state::usage::held;
 use crate::store::rows::Rows;
@@ -191,6 +191,19 @@ pub(super) fn abandoned_drafts(rows: &impl Rows) -> Result<Vec<AbandonedDrafts>>
             set_aside: drafts.iter().filter(|(_, it)| it.is_set_aside).count() as u64,
             keys: keys.take(NAMED_DRAFTS).collect(),
         }));
+    }
+    Ok(reports)
+}
+
+pub(super) fn dropped_kept_files(rows: &impl Rows, now_ms: u64) -> Result<Vec<DroppedKeptFiles>> {
+    let mut reports = Vec::new();
+    for (_, value) in tables::BUCKET.scan_encoded(rows, &Keys::all(), MAX_ROWS)? {
+        let bucket = tables::BUCKET.decode(&value)?;
+        let gave_way = kept_files::surplus::recent(&bucket, now_ms.cast_signed());
+        if gave_way.is_some() && bucket.undelete.is_some() && reports.len() < MAX_REPORTED {
+            let bucket = format!("/{}/{}", bucket.volume, bucket.name);
+            reports.push(DroppedKeptFiles { bucket, gave_way });
+        }
     }
     Ok(reports)
 }

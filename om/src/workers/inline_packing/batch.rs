@@ -97,7 +97,7 @@ impl Batch {
             ..Default::default()
         };
         let location = queued.location.clone().unwrap_or_default();
-        let row = match namespace::find(rows, &location) {
+        let row = match namespace::find_even_if_kept(rows, &location) {
             Ok(found) => found.row,
             Err(fault) if !fault.is_refusal() => return Err(fault),
             Err(_) => {

@@ -74,6 +74,8 @@ struct Totals {
     buckets: u64,
     usage: Usage,
     quota: Quota,
+    /// The deleted files that are kept for undelete.
+    kept: Usage,
 }
 
 pub(crate) async fn run(command: NamespaceCommand, config: &Config) -> Result<()> {
@@ -201,6 +203,7 @@ async fn totals(client: &Client, path: KeyName<'_>) -> Result<Totals> {
     let mut sum = Totals::default();
     if !path.bucket.is_empty() {
         let found = client.objects().usage(path).await?;
+        sum.kept = found.kept.unwrap_or_default().into();
         (sum.usage, sum.quota) = (
             found.usage.unwrap_or_default(),
             found.quota.unwrap_or_default(),
@@ -224,6 +227,7 @@ async fn totals(client: &Client, path: KeyName<'_>) -> Result<Totals> {
             let below = totals_of_entry(client, path, &name).await?;
             sum.buckets += below.buckets;
             sum.usage += below.usage;
+            sum.kept += below.kept;
         }
         Ok(())
     };
@@ -306,12 +310,16 @@ async fn print_quota(path: KeyName<'_>, totals: &Totals, as_json: bool) -> Resul
         return Err(CliError::Argument(text.to_owned()));
     }
     let ((space, names), used) = (totals.quota.to_signed(), totals.usage.space);
+    let kept = totals.kept;
     let used_names = match path.bucket {
         "" => totals.buckets.cast_signed(),
         _ => totals.usage.names,
     };
     if as_json {
-        let report = json!({ "allowed": space, "used": used, "allowedNames": names, "usedNames": used_names });
+        let mut report = json!({ "allowed": space, "used": used, "allowedNames": names, "usedNames": used_names });
+        if kept.names > 0 {
+            (report["kept"], report["keptNames"]) = (kept.space.into(), kept.names.into());
+        }
         return print_json(&report).await;
     }
     let section = |title, limit: i64, used: i64, show: fn(i64) -> String| {
@@ -327,7 +335,15 @@ async fn print_quota(path: KeyName<'_>, totals: &Totals, as_json: bool) -> Resul
     let names = section("Namespace quota", names, used_names, |count| {
         count.to_string()
     });
-    print_line(&format!("{}\n{names}", section("Quota", space, used, size))).await
+    let mut text = format!("{}\n{names}", section("Quota", space, used, size));
+    if kept.names > 0 {
+        text += &format!(
+            "\nKept for undelete\n  Used : {}\n  Names : {}",
+            size(kept.space),
+            kept.names
+        );
+    }
+    print_line(&text).await
 }
 
 async fn print_du_json(path: &str, total: Usage, entries: &[Entry]) -> Result<()> {

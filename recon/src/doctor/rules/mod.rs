@@ -31,6 +31,7 @@ mod files_unreadable;
 mod garbage;
 mod host_down;
 mod job_postponed;
+mod kept_files;
 mod leader_changes;
 mod lease_wait;
 mod lifecycle_stalled;
@@ -168,6 +169,7 @@ pub(super) const ALL: &[Rule] = rules![
     replaced_copies,
     snapshot_space,
     abandoned_drafts,
+    kept_files,
     stale_uploads
 ];
 

@@ -10,6 +10,7 @@ pub mod drafts;
 pub mod flat;
 pub mod implied;
 pub mod kept_drafts;
+pub mod kept_files;
 pub mod key_path;
 pub mod links;
 pub mod locations;
@@ -448,6 +449,19 @@ pub fn follow(rows: &impl Rows, key: ChildKey, row: InodeRow) -> Result<StoredIn
 
 /// Resolves a reference, even if the inode was renamed or is an orphan. Fails with `STALE`.
 pub fn find(rows: &impl Rows, inode: &InodeRef) -> Result<StoredInode> {
+    let found = find_even_if_kept(rows, inode)?;
+    if let Slot::Orphan(key) = &found.slot
+        && tables::ORPHAN
+            .get(rows, key)?
+            .is_some_and(|it| it.is_only_kept())
+    {
+        return Err(refuse::stale(inode.object_id));
+    }
+    Ok(found)
+}
+
+/// Like [`find`], for the OM's care of content: it also finds the [deleted files](kept_files) that no client can reach.
+pub fn find_even_if_kept(rows: &impl Rows, inode: &InodeRef) -> Result<StoredInode> {
     let dir = dir_of(inode.dir.as_ref())?;
     let id = inode.object_id;
     let found = match level(dir) {

@@ -14,8 +14,10 @@ use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::content::block_refs::Referrer;
 use crate::state::content::file_map::loans;
+use crate::state::namespace::kept_files::Removal;
 use crate::state::namespace::{
-    self, Level, ROW_VERSION, Slot, StoredInode, bucket_layout, kept_drafts, links, versions,
+    self, Level, ROW_VERSION, Slot, StoredInode, bucket_layout, kept_drafts, kept_files, links,
+    versions,
 };
 use crate::state::snapshots::change_log::Changed;
 use crate::state::{journal, retained_sessions, usage};
@@ -45,6 +47,7 @@ pub fn drop_name(
         if apply.removal_index == apply.index {
             journal::record(apply, JournalOperation::Delete, (dir, name), &found.row)?;
         }
+        kept_files::add(apply, (dir, name), &found.row, Removal::Deleted)?;
         return remove_name(apply, dir, name, found, keep);
     }
     let row = InodeRow {
@@ -55,7 +58,7 @@ pub fn drop_name(
     Ok(row)
 }
 
-/// Like [`drop_name`], but keeps no version and erases no draft.
+/// Like [`drop_name`], but keeps no version, adds no [entry](kept_files) and erases no draft.
 ///
 /// After its last name, the inode is queued for reclamation, or becomes an orphan of the sessions in `keep`. If `keep`
 /// does not refer to this inode, the name changed after the leader prepared the command. The inode then becomes an
@@ -116,7 +119,7 @@ pub fn dispose(
     dispose_or_keep(apply, dir, name, found, keep, false)
 }
 
-/// Like [`dispose`]. An inode that `is_kept` becomes an orphan even without a session.
+/// Like [`dispose`]. A draft that `is_kept` becomes an orphan even without a session, like a kept file.
 pub(super) fn dispose_or_keep(
     apply: &mut Apply<'_>,
     dir: &DirRef,
@@ -145,11 +148,15 @@ pub(super) fn dispose_or_keep(
         Some(keep) => existing_sessions(apply, &keep.sessions)?,
         None => all_sessions(apply)?,
     };
-    if keep_for.is_empty() && !is_kept {
+    let kept_in = kept_files::scopes_of(apply, dir, file)?;
+    let is_gone = keep_for.is_empty() && !is_kept;
+    if is_gone && kept_in.is_empty() {
         reclaim(apply, volume, bucket, row.clone(), death);
         return Ok(row);
     }
-    apply.inode_gone(row.object_id);
+    if !is_gone {
+        apply.inode_gone(row.object_id);
+    }
     let orphan = OrphanRow {
         last_parent: dir.parent_id,
         last_name: name.to_vec().into(),
@@ -159,6 +166,7 @@ pub(super) fn dispose_or_keep(
         inode: Some(row.clone()),
         sessions: keep_for.clone(),
         is_kept,
+        kept_in,
         linkable: false,
         copy_of: None,
         charge: usage::unlinked::placed(apply, &apply.usage.tree_quotas),
@@ -314,7 +322,7 @@ pub fn release_orphan(apply: &mut Apply<'_>, session: u64, file: FileId) -> Resu
 
 /// Stores an orphan that has lost a holder, or queues it for reclamation after the last.
 pub(super) fn store_orphan(apply: &mut Apply<'_>, key: &InodeKey, orphan: OrphanRow) {
-    if orphan.is_kept || !orphan.sessions.is_empty() {
+    if orphan.is_kept || !orphan.kept_in.is_empty() || !orphan.sessions.is_empty() {
         return apply.put(tables::ORPHAN, key, &orphan);
     }
     apply.delete(tables::ORPHAN, key);

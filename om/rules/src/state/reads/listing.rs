@@ -16,6 +16,7 @@ use crate::error::{OmError, Result, refuse};
 use crate::state::content::conversion;
 use crate::state::namespace::{self, Level, StoredInode, bucket_layout, prefixes};
 use crate::state::reads::key_info;
+use crate::state::usage::kept;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -229,6 +230,7 @@ pub fn info_bucket(request: &InfoBucketRequest, rows: &impl Rows) -> Result<Info
     }
     let mut info = key_info::bucket(row);
     if let Some(root) = root {
+        info.kept = Some(kept::of_bucket(rows, root.bucket())?).filter(|it| it.names > 0);
         info.conversion = conversion::progress(rows, root.bucket())?.map(Box::new);
     }
     Ok(InfoBucketResponse {

@@ -6,6 +6,7 @@
 pub mod boundaries;
 pub mod deleted_trees;
 pub mod held;
+pub mod kept;
 pub mod limits;
 pub mod owners;
 pub mod recount;

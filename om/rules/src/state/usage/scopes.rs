@@ -22,7 +22,7 @@ use crate::store::rows::Rows;
 pub struct QuotaPath {
     /// Ids and rows, the nearest first.
     pub directories: Vec<(u64, LocationRow)>,
-    pub(super) rows_read: usize,
+    pub(crate) rows_read: usize,
 }
 
 impl QuotaPath {

@@ -14,8 +14,8 @@ use ozone_proto::namespace::{
 use ozone_proto::om::Status;
 use ozone_tables::{BucketIdKey, FileId, InodeKey, KeptDraftKey, UnlinkedKey};
 
-use super::limits;
 use super::scopes::QuotaPath;
+use super::{kept, limits};
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;
 use crate::state::namespace;
@@ -32,7 +32,7 @@ fn counter(bucket: BucketId, directory: u64) -> UnlinkedKey {
 }
 
 /// Returns the charges of a directory with a quota.
-pub(super) fn below(rows: &impl Rows, bucket: &BucketRow, directory: u64) -> Result<Amount> {
+pub(crate) fn below(rows: &impl Rows, bucket: &BucketRow, directory: u64) -> Result<Amount> {
     let found = tables::UNLINKED.get(rows, &counter(bucket.id(), directory))?;
     Ok(found.unwrap_or_default().amount())
 }
@@ -125,7 +125,15 @@ pub(super) fn release(apply: &mut Apply<'_>) -> Result<Vec<Stored>> {
             None => removed.extend(old),
         }
     }
-    removed.iter().try_for_each(|it| subtract(apply, it))?;
+    for orphan in &removed {
+        subtract(apply, orphan)?;
+        kept::settle(apply, Some(orphan), None)?;
+    }
+    for it in &stored {
+        kept::settle(apply, it.old.as_ref(), Some(&it.new))?;
+    }
+    // Most deleted files were not open, and take no charge.
+    stored.retain(|it| !it.new.is_only_kept() || charged(&it.new) != Amount::default());
     Ok(stored)
 }
 

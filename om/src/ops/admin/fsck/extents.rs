@@ -390,6 +390,7 @@ impl Walk<'_> {
         };
         let orphan = tables::ORPHAN.decode(&value)?;
         let miscount = unlinked::miscount(&orphan).filter(|_| !self.at.second_sweep);
+        let is_deleted = !orphan.kept_in.is_empty();
         let mut row = orphan.inode.unwrap_or_default();
         row.update_id = row.update_id.max(orphan.death);
         let path = match orphan.is_kept {
@@ -399,6 +400,7 @@ impl Walk<'_> {
                 String::from_utf8_lossy(&orphan.last_name),
                 row.object_id
             ),
+            false if is_deleted => format!("{}/#{} (deleted and kept)", tree.path, row.object_id),
             false => format!("{}/#{} (unlinked and open)", tree.path, row.object_id),
         };
         self.page

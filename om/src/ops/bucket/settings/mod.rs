@@ -9,6 +9,7 @@ mod object_lock;
 mod ownership;
 mod snapshot_schedule;
 mod tags;
+mod undelete;
 mod versioning;
 
 use std::collections::HashSet;
@@ -18,7 +19,7 @@ use ozone_proto::om::Status;
 use ozone_proto::settings::{
     BucketSetting, Cors, Encryption, GetBucketSettingRequest, GetBucketSettingResponse, Journal,
     Lifecycle, Notifications, ObjectLock, Ownership, PublicAccessBlock, SetBucketSettingRequest,
-    SetBucketSettingResponse, Setting, SettingKind, SnapshotSchedule, Tags, TypedSetting,
+    SetBucketSettingResponse, Setting, SettingKind, SnapshotSchedule, Tags, TypedSetting, Undelete,
     Versioning,
 };
 
@@ -73,6 +74,7 @@ pub(super) async fn prepare(
 ) -> Result<()> {
     bucket_settings::check_size(value)?;
     match value.setting.as_mut().ok_or_else(unknown_kind)? {
+        Setting::Undelete(it) => it.prepare(ctx).await,
         Setting::Versioning(it) => it.prepare(ctx).await,
         Setting::ObjectLock(it) => it.prepare(ctx).await,
         Setting::Lifecycle(it) => it.prepare(ctx).await,
@@ -99,6 +101,7 @@ pub(crate) fn change(
 ) -> Result<()> {
     match kind {
         SettingKind::Unknown => Err(unknown_kind()),
+        SettingKind::Undelete => change_as::<Undelete>(apply, bucket, value),
         SettingKind::Versioning => change_as::<Versioning>(apply, bucket, value),
         SettingKind::ObjectLock => change_as::<ObjectLock>(apply, bucket, value),
         SettingKind::Lifecycle => change_as::<Lifecycle>(apply, bucket, value),
@@ -130,6 +133,7 @@ fn change_as<T: Rules>(
 pub(super) fn since_layout(kind: SettingKind) -> LayoutVersion {
     match kind {
         SettingKind::Journal | SettingKind::Notifications => Feature::Journal.layout(),
+        SettingKind::Undelete => Feature::Undelete.layout(),
         _ => LayoutVersion::FIRST,
     }
 }
@@ -149,6 +153,7 @@ fn access_to_set(request: &SetBucketSettingRequest) -> Access<'_> {
     let action = match request.kind() {
         SettingKind::SnapshotSchedule => "schedule snapshots",
         SettingKind::Journal => "change the journal",
+        SettingKind::Undelete => "change for how long deleted files are kept",
         // It gives the files of other users to the owner, also while ACLs are off.
         SettingKind::Ownership => "change the object ownership",
         kind => return Access::Right(right_to_set(kind)),

@@ -14,6 +14,7 @@ use ozone_proto::version::{self, VersionId};
 use ozone_tables::{BucketVersioning, Counter, FileId, InodeKey, NullVersionKey, VersionKey};
 
 pub use self::entries::{Entries, Entry};
+use super::kept_files::{self, Removal};
 use super::{ROW_VERSION, Slot, StoredInode, flat, locations, unlink};
 use crate::error::{Result, refuse};
 use crate::state::apply::Apply;
@@ -133,6 +134,10 @@ pub fn supersede(
     new: &mut InodeRow,
     holders: Option<&OpenHolders>,
 ) -> Result<()> {
+    let removal = match new.is_delete_marker() {
+        true => Removal::Deleted,
+        false => Removal::Replaced,
+    };
     let versioning = setting(apply, dir)?;
     if let Some(Versioning { enabled }) = versioning {
         let previous = match &current {
@@ -149,12 +154,16 @@ pub fn supersede(
         new.object_version = Some(Box::new(ObjectVersion {
             time_ms,
             is_null: !enabled,
+            is_delete_marker: removal == Removal::Deleted,
             ..Default::default()
         }));
     }
     match current {
         Some(current) if keeps(versioning, &current.row) => retire(apply, dir, name, current.row)?,
-        Some(current) => drop(unlink::remove_name(apply, dir, name, current, holders)?),
+        Some(current) => {
+            kept_files::add(apply, (dir, name), &current.row, removal)?;
+            unlink::remove_name(apply, dir, name, current, holders)?;
+        }
         None => {}
     }
     if versioning.is_some_and(|it| !it.enabled)
@@ -193,11 +202,11 @@ pub fn add_marker(
     holders: Option<&OpenHolders>,
 ) -> Result<InodeRow> {
     let mut marker = new_marker(apply)?;
-    supersede(apply, (root, name), current, &mut marker, holders)?;
     marker
         .object_version
         .get_or_insert_default()
         .is_delete_marker = true;
+    supersede(apply, (root, name), current, &mut marker, holders)?;
     insert(apply, root, name, &mut marker);
     apply.account(root, usage::of_name(false));
     journal::record(apply, JournalOperation::Delete, (root, name), &marker)?;

@@ -1,0 +1,193 @@
+//! Removes the kept files that have expired, or that must give way (docs/adr/0117).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_kv::Keys;
+use ozone_macros::boxed_async;
+use ozone_proto::ids::VolumeId;
+use ozone_proto::namespace::{Amount, DropKeptFiles, PurgeRequest, Shortage};
+use ozone_proto::om::om_request::Body;
+use ozone_tables::FileId;
+use tokio_util::sync::CancellationToken;
+
+use crate::error::Result;
+use crate::ops::operation::Proposer;
+use crate::request::runner::Runner;
+use crate::state::content::block_usage;
+use crate::state::message::internal_request;
+use crate::state::namespace;
+use crate::state::namespace::kept_files::surplus;
+use crate::tables;
+
+/// The shortest pause between two rounds.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// A pause is this many times as long as the search before it, which reads a few rows for each bucket with kept files.
+const REST: u32 = 50;
+/// The longest pause of the search, which finds nothing new without a command or an expiry.
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+/// The datanodes take about this long to free the space of one step, and to report it.
+const STEP_INTERVAL: Duration = Duration::from_secs(5);
+/// Kept files leave this fraction (1/n) of the cluster free, and a step frees as much.
+const FREE_SHARE: u64 = 100;
+/// A step for the OM's own disk removes this fraction (1/n) of the entries.
+const ENTRY_SHARE: u64 = 10;
+
+/// Bounds the kept files of all buckets.
+pub(crate) struct KeptFileCleanup {
+    runner: Arc<Runner>,
+    /// The index of the last command before the last search.
+    searched: u64,
+    /// The monotonic times of the next search without a command, and of the next step for space.
+    expiry_due: Duration,
+    step_due: Duration,
+    /// The buckets with kept files, and the sum of those.
+    buckets: Vec<FileId>,
+    total: Amount,
+}
+
+#[boxed_async]
+impl Worker for KeptFileCleanup {
+    fn name(&self) -> String {
+        "kept-file-cleanup".to_owned()
+    }
+
+    async fn work(&mut self, gate: &CancellationToken) -> Result<Next, WorkError> {
+        let leader = &self.runner.leader;
+        let (began, index) = (leader.now(), leader.state.position().index);
+        let mut has_worked = false;
+        if index != self.searched || began >= self.expiry_due {
+            has_worked = self.search(gate).await?;
+            self.searched = index;
+        }
+        let spent = self.runner.leader.now().saturating_sub(began);
+        if self.total.names > 0 && began >= self.step_due {
+            self.make_room(gate).await?;
+        }
+        Ok(match has_worked {
+            true => Next::Now,
+            false if spent * REST > INTERVAL => Next::After((spent * REST).min(MAX_PAUSE)),
+            false => Next::Tick(INTERVAL),
+        })
+    }
+}
+
+impl KeptFileCleanup {
+    pub(crate) fn new(runner: Arc<Runner>) -> Self {
+        Self {
+            runner,
+            searched: 0,
+            expiry_due: Duration::ZERO,
+            step_due: Duration::ZERO,
+            buckets: Vec::new(),
+            total: Amount::default(),
+        }
+    }
+
+    /// Removes a page of each scope that has a surplus. Returns whether a page was full.
+    async fn search(&mut self, gate: &CancellationToken) -> Result<bool> {
+        let runner = self.runner.clone();
+        let leader = &runner.leader;
+        let all = leader.read(|rows| tables::KEPT_USAGE.scan(rows, &Keys::all(), usize::MAX));
+        let all = all.await?;
+        let buckets = all
+            .iter()
+            .filter(|(key, _)| key.scope.object == key.scope.bucket.root());
+        self.buckets = buckets.clone().map(|(key, _)| key.scope).collect();
+        self.total = buckets.fold(Amount::default(), |sum, (_, it)| {
+            sum + it.amount.unwrap_or_default()
+        });
+        leader.space_pressure.set_kept(self.total.space);
+        self.expiry_due = leader.now() + MAX_PAUSE;
+        let mut has_more = false;
+        for (key, usage) in all.into_iter().take_while(|_| !gate.is_cancelled()) {
+            let page = self.surplus(VolumeId(usage.volume_id), key.scope).await?;
+            has_more |= page.keys.len() == surplus::PAGE;
+            self.remove(page).await?;
+        }
+        Ok(has_more)
+    }
+
+    /// Returns the next entries of a scope that must go.
+    async fn surplus(&mut self, volume: VolumeId, scope: FileId) -> Result<DropKeptFiles> {
+        let leader = &self.runner.leader;
+        let (expiry, is_bucket) = (leader.expiry.clone(), scope.object == scope.bucket.root());
+        let found = leader.read(move |store| {
+            let rows = &store.view();
+            let bucket = namespace::bucket_by_id(rows, volume, scope.bucket)?;
+            let Some((bucket, setting)) = bucket.and_then(|it| Some((it.clone(), it.undelete?)))
+            else {
+                return Ok((surplus::expired(rows, scope, i64::MAX)?.0, None));
+            };
+            let (retention, mut wait) = (Duration::from_millis(setting.retention_ms), None);
+            if is_bucket && let Some(cutoff_ms) = expiry.cutoff(rows, retention)? {
+                let (page, next_ms) = surplus::expired(rows, scope, cutoff_ms)?;
+                if !page.keys.is_empty() {
+                    return Ok((page, None));
+                }
+                // A leader may be able to prove an age only after it has run for that long.
+                wait = next_ms.map(|it| Duration::from_millis(it.abs_diff(cutoff_ms)));
+            }
+            let page = surplus::beyond_limits(rows, &bucket, scope)?;
+            Ok((
+                page.unwrap_or_default(),
+                Some(wait.unwrap_or(retention).min(retention)),
+            ))
+        });
+        let (page, wait) = found.await?;
+        if let Some(wait) = wait {
+            self.expiry_due = self.expiry_due.min(leader.now() + wait);
+        }
+        Ok(page)
+    }
+
+    /// Removes the oldest entries of the cluster if its disks are nearly full.
+    async fn make_room(&mut self, gate: &CancellationToken) -> Result<()> {
+        let leader = &self.runner.leader;
+        let mut excess = Amount::default();
+        if leader.group.is_out_of_space() {
+            excess.names = self.total.names.div_ceil(ENTRY_SHARE);
+        }
+        self.step_due = leader.now() + STEP_INTERVAL;
+        // The search must go on while SCM is down.
+        if self.total.space > 0
+            && let Ok(Ok(space)) =
+                tokio::time::timeout(STEP_INTERVAL, leader.blocks.stat_fs()).await
+        {
+            let totals = leader.read_cached(|rows| block_usage::totals(rows)).await?;
+            let garbage = leader.space_pressure.reclaimable(&totals, false);
+            let free = space.available + leader.default_replication.stored_bytes(garbage);
+            let step = space.capacity / FREE_SHARE;
+            if free < step || leader.space_pressure.take_refusal() {
+                excess.space = step;
+                leader.space_pressure.raise(leader.now());
+            }
+        }
+        while excess != Amount::default() && !gate.is_cancelled() {
+            let scopes = self.buckets.clone();
+            let found = leader
+                .read(move |rows| surplus::oldest(&rows.view(), &scopes, excess, Shortage::Space));
+            let (page, freed) = found.await?;
+            if page.keys.is_empty() {
+                break;
+            }
+            self.remove(page).await?;
+            excess = excess - freed;
+        }
+        Ok(())
+    }
+
+    async fn remove(&self, page: DropKeptFiles) -> Result<()> {
+        if !page.keys.is_empty() {
+            let request = PurgeRequest {
+                kept_files: Some(page),
+                ..Default::default()
+            };
+            self.runner
+                .propose(internal_request(Body::Purge(request)))
+                .await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,84 @@
+//! The deleted and replaced files that a bucket keeps, and how they go.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::time::Duration;
+
+use nix::sys::statvfs::statvfs;
+use ozone_tests::content::{bytes, write_durably};
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Cluster, ClusterOptions};
+use serde_json::Value;
+
+const MIB: usize = 1 << 20;
+
+/// Waits until `vol/NAME` keeps so many files and bytes.
+fn await_kept(cluster: &Cluster, name: &str, expected: [usize; 2]) {
+    wait_for(Duration::from_secs(60), || {
+        let info: Value =
+            serde_json::from_str(&cluster.sh(&format!("bucket info vol/{name}"))).unwrap();
+        let found = ["keptFiles", "keptBytes"]
+            .map(|it| info["undelete"][it].as_u64().unwrap_or(0) as usize);
+        (found == expected).then_some(()).ok_or(info.to_string())
+    });
+}
+
+#[test]
+fn files_that_a_mount_removes_or_overwrites_are_kept_until_their_time_or_the_setting_ends() {
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    cluster.sh("volume create vol");
+    for (layout, end) in [("fso", "--undelete 1s"), ("obs", "--undelete off")] {
+        cluster.sh(&format!(
+            "bucket create --layout {layout} --undelete 1d vol/{layout}"
+        ));
+        let at = |name| cluster.mountpoint().join("vol").join(layout).join(name);
+        for (name, size) in [
+            ("removed", 1),
+            ("emptied", 10),
+            ("target", 100),
+            ("new", 1000),
+        ] {
+            write_durably(&at(name), &bytes(1, size)).unwrap();
+        }
+        fs::remove_file(at("removed")).unwrap();
+        fs::write(at("emptied"), "new").unwrap();
+        fs::rename(at("new"), at("target")).unwrap();
+        await_kept(&cluster, layout, [3, 111]);
+        cluster.sh(&format!("bucket update {end} vol/{layout}"));
+        await_kept(&cluster, layout, [0, 0]);
+    }
+}
+
+#[test]
+fn a_long_map_is_kept_whole_although_it_is_truncated_in_steps() {
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let path = cluster.bucket("vol", "bucket").join("image");
+    cluster.sh("bucket update --undelete 1d vol/bucket");
+    let file = File::create(&path).unwrap();
+    for n in 0..600 {
+        file.write_all_at(b"x", n << 30).unwrap();
+    }
+    file.sync_all().unwrap();
+    file.set_len(0).unwrap();
+    file.sync_all().unwrap();
+    await_kept(&cluster, "bucket", [1, 600]);
+}
+
+#[test]
+fn kept_files_give_way_to_a_quota_with_a_finding() {
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let bucket = cluster.bucket("vol", "bucket");
+    cluster.sh("bucket update --undelete 1d vol/bucket");
+    cluster.sh("bucket setquota vol/bucket --space-quota 10MB");
+    for (name, size) in [("older", 5 * MIB), ("newer", 3 * MIB)] {
+        write_durably(&bucket.join(name), &bytes(1, size)).unwrap();
+        fs::remove_file(bucket.join(name)).unwrap();
+    }
+    await_kept(&cluster, "bucket", [2, 8 * MIB]);
+    let space = statvfs(&bucket).unwrap();
+    assert_eq!(space.blocks_available(), space.blocks());
+    write_durably(&bucket.join("live"), &bytes(2, 6 * MIB)).unwrap();
+    await_kept(&cluster, "bucket", [1, 3 * MIB]);
+    let phrases = ["/vol/bucket has dropped 1 deleted file early"];
+    cluster.doctor().finds("kept_files", &phrases);
+}
