@@ -16,6 +16,7 @@ use super::write::describe;
 use crate::error::{Result, refuse};
 use crate::state::namespace::cursor::DirectoryCursor;
 use crate::state::namespace::{self, paths};
+use crate::state::unfinished::is_unfinished;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -119,6 +120,17 @@ impl<'a, R: Rows> Tree<'a, R> {
             }
         }
     }
+}
+
+/// Describes an inode as it is now.
+fn describe_present(
+    rows: &impl Rows,
+    at: (&DirRef, &[u8]),
+    row: &InodeRow,
+) -> Result<JournalEntry> {
+    let mut found = describe(JournalOperation::Rename, at, row);
+    found.is_unfinished = found.kind() == JournalKind::File && is_unfinished(rows, at.0, row)?;
+    Ok(found)
 }
 
 /// Whether the walk enters the name `key`. No request of S3 reaches deeper paths.
@@ -237,7 +249,7 @@ impl<'a, R: Rows> Source<'a, R> {
             (Some(changed), _) => changed.former.as_deref().cloned(),
             (None, Some((_, purged))) => Some(purged),
             (None, None) => match present {
-                Some(row) => Some(describe(JournalOperation::Rename, (&dir, name), &row)),
+                Some(row) => Some(describe_present(self.rows, (&dir, name), &row)?),
                 None => None,
             },
         })

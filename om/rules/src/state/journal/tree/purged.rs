@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use ozone_proto::journal::{JournalEntry, JournalOperation};
+use ozone_proto::journal::JournalEntry;
 use ozone_proto::namespace::{DirRef, InodeRow};
 use ozone_tables::{Counter, ForgottenNamesKey, PurgedNameKey, SortedName};
 
+use super::describe_present;
 use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::journal::head::Head;
-use crate::state::journal::write::describe;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -27,7 +27,7 @@ pub fn remember(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8], row: &InodeRow
     if Head::find(apply, dir.bucket())?.is_some_and(|head| head.is_on()) {
         let entry = JournalEntry {
             time_ms: apply.time_ms(),
-            ..describe(JournalOperation::Delete, (dir, name), row)
+            ..describe_present(apply, (dir, name), row)?
         };
         apply.put(tables::PURGED_NAME, &key(dir, name, apply.index), &entry);
     }
