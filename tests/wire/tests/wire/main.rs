@@ -19,6 +19,7 @@ mod hadoop;
 mod hidden_names;
 mod incremental;
 mod interrupted_failback;
+mod journal_bounds;
 mod neighbours;
 mod object_ownership;
 mod older_client;
