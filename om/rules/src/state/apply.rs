@@ -167,6 +167,7 @@ impl CommandContext {
             is_mirror: false,
             reachable_dirs: HashSet::new(),
             paths: namespace::paths::Cache::default(),
+            job_user: None,
             removal_index: self.index,
             changes: Vec::new(),
             changed: Vec::new(),
@@ -202,6 +203,8 @@ pub struct Apply<'a> {
     /// Log index at which removed inodes left the tree; later snapshots do not contain them. This is the command's own
     /// index, except while it purges a directory that was deleted earlier.
     pub removal_index: u64,
+    /// The user that has started the job which this operation advances. The journal names it in place of the caller.
+    pub job_user: Option<String>,
     /// Invalidations for the caches of sessions.
     pub changes: Vec<Change>,
     /// Entries for the snapshot change log.

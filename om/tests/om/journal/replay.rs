@@ -379,7 +379,15 @@ fn the_journal_of_a_restore_replays_to_its_result() {
         undo_id: vec![7; 16].into(),
         ..Default::default()
     });
-    let Some(Reply::RestoreSnapshot(RestoreResponse { job: Some(job) })) = om.call(start).body
+    let start = OmRequest {
+        user_info: Some(UserInfo {
+            user_name: Some("ann".into()),
+            ..Default::default()
+        }),
+        body: Some(start),
+        ..Default::default()
+    };
+    let Some(Reply::RestoreSnapshot(RestoreResponse { job: Some(job) })) = om.send(start).body
     else {
         panic!("no job")
     };
@@ -422,5 +430,6 @@ fn the_journal_of_a_restore_replays_to_its_result() {
     let lines = lines_of(&mut om, |om| om.call(advance));
     assert_eq!(lines, "Write file, Create dir, Delete surplus");
     reader.catch_up(&om);
-    assert_eq!(page(&om, None).entries.pop().unwrap().interface, "restore");
+    let last = page(&om, None).entries.pop().unwrap();
+    assert_eq!((&*last.user, &*last.interface), ("ann", "restore"));
 }

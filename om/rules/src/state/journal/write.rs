@@ -268,7 +268,7 @@ fn append(
     let caller = &apply.command.caller;
     let mut entry = JournalEntry {
         time_ms: apply.time_ms(),
-        user: caller.user.clone(),
+        user: apply.job_user.as_ref().unwrap_or(&caller.user).clone(),
         host: caller.host.clone(),
         interface: caller.interface.clone(),
         path: path.bytes.into(),

@@ -12,6 +12,7 @@ use crate::state::apply::Apply;
 use crate::state::namespace;
 use crate::state::snapshots::{self, holds};
 use crate::state::usage::limits;
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -61,6 +62,10 @@ pub(crate) fn begin(
         first_id: apply.next_ids(RESERVED_IDS)?,
         is_ordinary: apply.command.caller.ordinary,
         compares_path_alone: true,
+        user: match apply.command.layout.has(Feature::Journal) {
+            true => apply.command.caller.user.clone(),
+            false => String::new(),
+        },
         ..describe(source, target, options)
     };
     if !job.is_in_place() {
