@@ -21,6 +21,7 @@ const FILES: &[&str] = &[
     "namespace.proto",
     "restore.proto",
     "sign_in.proto",
+    "undelete.proto",
     "webhook.proto",
     "OmClientProtocol.proto",
     "DatanodeClientProtocol.proto",

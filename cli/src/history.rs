@@ -4,17 +4,16 @@ use std::process::ExitCode;
 
 use futures::future::LocalBoxFuture;
 use jiff::Timestamp;
-use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use ozone_client::journal::{Cursor, JournalReader, Selection, Start, kind_name, operation_name};
 use ozone_client::wire::journal::{JournalEntry, JournalKind, JournalOperation};
 use ozone_common::config::Config;
 use ozone_common::names::printable;
 use ozone_common::request;
-use ozone_common::units::parse_duration_with_unit;
 use ozone_common::waiting::Wait;
 use serde::Serialize;
 
+use crate::args::time::parse_time;
 use crate::error::{CliError, Result};
 use crate::output::{exit, print, print_stderr};
 use crate::shell::Shell;
@@ -39,21 +38,6 @@ pub struct HistoryArgs {
     /// Continue after the line of `--json` that has this cursor
     #[arg(long)]
     cursor: Option<Cursor>,
-}
-
-fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
-    let ago = || {
-        Timestamp::now()
-            .checked_sub(parse_duration_with_unit(text).ok()?)
-            .ok()
-    };
-    let local = || {
-        TimeZone::system()
-            .to_timestamp(text.parse::<DateTime>().ok()?)
-            .ok()
-    };
-    let time = text.parse().ok().or_else(ago).or_else(local);
-    time.ok_or("expected a duration such as 2h, or a time such as 2035-01-31 or 2035-01-31T08:00Z")
 }
 
 /// Runs the command. The exit codes are those of `ozone sh`.
@@ -194,18 +178,4 @@ fn align(cells: [&str; 6]) -> String {
     let [time, user, host, interface, operation, path] =
         cells.map(|it| printable(if it.is_empty() { "-" } else { it }));
     format!("{time:19}  {user:10}  {host:15}  {interface:9}  {operation:9}  {path}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_time_is_a_duration_a_date_or_a_moment() {
-        let moment = parse_time("2035-01-31T08:00+01:00").unwrap();
-        assert_eq!(moment.to_string(), "2035-01-31T07:00:00Z");
-        assert_eq!(parse_time("2035-01-31"), parse_time("2035-01-31 00:00"));
-        assert!(parse_time("2d").unwrap() < parse_time("1d").unwrap());
-        assert!(parse_time("5").is_err() && parse_time("yesterday").is_err());
-    }
 }

@@ -18,6 +18,7 @@ mod repair;
 mod s3;
 mod sh;
 mod shell;
+mod undelete;
 
 pub use args::address::{Address, config_for};
 pub use args::replication::{ReplicationView, redundancy_parser};
@@ -38,3 +39,4 @@ pub use s3::{S3Args, run_s3};
 pub use sh::tenant::TenantArgs;
 pub use sh::{ShArgs, run_sh};
 pub use shell::{Shell, connect, connect_to_bucket, resolve_path_alone};
+pub use undelete::{UndeleteArgs, run_undelete};

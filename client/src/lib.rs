@@ -61,7 +61,7 @@ pub mod wire {
     pub use ozone_proto::journal;
     pub use ozone_proto::{
         BUFFERED, OWN_ROLE, bucket, encryption, hdds, identity, monitor, om, restore, settings,
-        sign_in, version, webhook,
+        sign_in, undelete, version, webhook,
     };
 }
 

@@ -190,6 +190,8 @@ enum Command {
     History(ozone_cli::HistoryArgs),
     /// Manages the keys of S3 users, and bucket policies.
     S3(S3Args),
+    /// Brings back a deleted or replaced file, or a deleted tree. Lists or purges them.
+    Undelete(ozone_cli::UndeleteArgs),
     /// Keeps a copy of a bucket in another cluster or in an S3 store.
     Mirror(mirror::MirrorArgs),
     /// Repairs the state of running servers.
@@ -547,6 +549,7 @@ async fn dispatch(command: Command, config: Config, format: LogFormat) -> Result
         Command::Fs(fs) => return Ok(ozone_cli::run_fs(fs, &config).await),
         Command::History(args) => return Ok(ozone_cli::run_history(args, &config).await),
         Command::S3(s3) => return Ok(ozone_cli::run_s3(s3, &config).await),
+        Command::Undelete(args) => return Ok(ozone_cli::run_undelete(args, &config).await),
         Command::Freon(freon) => {
             return Ok(ozone_cli::run_freon(freon, &config, version::REVISION).await);
         }

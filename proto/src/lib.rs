@@ -66,6 +66,9 @@ mod generated {
         pub mod settings {
             tonic::include_proto!("ozone.settings");
         }
+        pub mod undelete {
+            tonic::include_proto!("ozone.undelete");
+        }
         pub mod virtual_block {
             tonic::include_proto!("ozone.virtual_block");
         }
@@ -123,6 +126,8 @@ pub use generated::ozone::namespace;
 pub use generated::ozone::scm;
 /// Issuers of OpenID Connect, and the exchange of their tokens.
 pub use generated::ozone::sign_in;
+/// The requests for deleted files.
+pub use generated::ozone::undelete;
 /// Webhooks, and the delivery of events to them.
 pub use generated::ozone::webhook;
 pub use request_shape::RequestShape;

@@ -44,6 +44,18 @@ pub enum Action {
         path: String,
         version: String,
     },
+    /// Restores a kept file, or the latest deletion in a directory. `id` is from `/browse/deleted`, and `to` a key in the same bucket.
+    Undelete {
+        path: String,
+        id: Option<String>,
+        #[serde(default)]
+        to: String,
+    },
+    /// Removes the kept files at or below a path for good, or the one with this `id`.
+    PurgeDeleted {
+        path: String,
+        id: Option<String>,
+    },
     CreateSnapshot {
         path: String,
         name: String,

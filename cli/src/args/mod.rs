@@ -3,4 +3,5 @@
 pub(crate) mod address;
 pub(crate) mod replication;
 pub(crate) mod single_dash;
+pub(crate) mod time;
 pub(crate) mod usage;

@@ -29,6 +29,7 @@ pub mod snapshot;
 pub(crate) mod special;
 #[cfg(test)]
 mod tests;
+pub mod undelete;
 pub mod volume;
 pub(crate) mod webhook;
 pub(crate) mod write_lease;
@@ -125,6 +126,8 @@ registry! {
         AbandonDraft => AbandonDraft,
         RecoverDraft => RecoverDraft,
         DeleteDraft => DeleteDraft,
+        Undelete => Undelete,
+        PurgeDeleted => PurgeDeleted,
         KeepForDownloads => KeepForDownloads,
         RenameSnapshotRequest => RenameSnapshotResponse,
         RenewDelegationToken => RenewDelegationToken,
@@ -203,6 +206,7 @@ registry! {
         KeepAlive => KeepAlive,
         ListChanges => ListChanges,
         ListClients => ListClients,
+        ListDeleted => ListDeleted,
         ListDrafts => ListDrafts,
         ListOpenFiles => ListOpenFiles,
         ListSnapshotDiffJobRequest => ListSnapshotDiffJobResponse,

@@ -45,6 +45,7 @@ mod snapshots;
 mod state;
 mod support;
 mod temporary_versions;
+mod undelete;
 mod unfinished;
 mod unmarked_copies;
 mod upload_reservations;

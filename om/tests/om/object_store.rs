@@ -502,6 +502,7 @@ fn random_histories_match_a_map_and_replay_to_the_same_rows() {
             log: Vec::new(),
             default_replication: None,
             layout: None,
+            has_caller: false,
         };
         for (table, rows) in replayed.dump() {
             // The stored Raft position depends on the batching.

@@ -69,6 +69,7 @@ fn apply_is_deterministic_and_the_state_survives_a_restart() {
         log: Vec::new(),
         default_replication: None,
         layout: None,
+        has_caller: false,
     };
     let mut again = replayed.dump();
     let mut first = state.clone();

@@ -33,6 +33,8 @@ pub(crate) struct Om {
     pub(crate) default_replication: Option<Replication>,
     /// The layout of commands; `None` for the newest.
     pub(crate) layout: Option<u32>,
+    /// Whether requests without a context count as those of a client, and not of the OM itself.
+    pub(crate) has_caller: bool,
 }
 
 impl Om {
@@ -42,6 +44,7 @@ impl Om {
             log: Vec::new(),
             default_replication: None,
             layout: None,
+            has_caller: false,
         }
     }
 
@@ -56,6 +59,9 @@ impl Om {
         let request = OmRequest {
             client_id: "test".into(),
             leader_context: decided,
+            context: request
+                .context
+                .or(self.has_caller.then(CallContext::default)),
             ..request
         };
         self.log(request).unwrap()

@@ -25,9 +25,11 @@ export type Refusal = components['responses']['Failure']['content']['application
 type Outcomes = {
   addUser: Schema<'AddedUser'>;
   createKey: Schema<'CreatedKey'>;
+  purgeDeleted: Schema<'Undeleted'>;
   share: Schema<'ShareLink'>;
   startRestore: Schema<'Restore'>;
   trash: Schema<'Trashed'>;
+  undelete: Schema<'Undeleted'>;
 };
 /** The description lists the results of all actions together. */
 export type Outcome<Name> = Name extends keyof Outcomes ? Outcomes[Name] : Schema<'Empty'>;

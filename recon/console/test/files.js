@@ -171,4 +171,23 @@ await runSteps({
     await tab.submit('Restore');
     await eventually(async () => assert.equal(await readFile(file, 'utf8'), FIRST));
   },
+
+  async 'a deleted tree is restored, and a deleted file is purged'(tab) {
+    const [tree, secret] = [inMount('archive/kept/tree'), inMount('archive/kept/secret.txt')];
+    await mkdir(tree);
+    await writeFile(`${tree}/report.txt`, FIRST);
+    await writeFile(secret, SECOND);
+    await rm(tree, { recursive: true });
+    await rm(secret);
+    await tab.open('browse?path=/archive/kept');
+    await tab.button('Deleted').click();
+    await tab.see('secret.txt', tab.card('Content'));
+    await tab.inspect('deleted');
+    await tab.page.getByRole('button', { name: /^Restore tree/ }).click();
+    await tab.submit('Restore');
+    await eventually(async () => assert.equal(await readFile(`${tree}/report.txt`, 'utf8'), FIRST));
+    await tab.page.getByRole('button', { name: /^Purge secret/ }).click();
+    await tab.submit('Purge');
+    await tab.see('No deleted file is kept here');
+  },
 });

@@ -19,8 +19,8 @@ use serde_json::json;
 use super::replies::Empty;
 use super::replies::actions::{Outcome, Trashed};
 use super::{
-    ApiError, Call, Json, Result, bucket, key_name, parse_body, restore, settings, share, users,
-    versions, within_deadline,
+    ApiError, Call, Json, Result, bucket, key_name, parse_body, restore, settings, share, undelete,
+    users, versions, within_deadline,
 };
 use crate::Action;
 use crate::doctor::set_muted;
@@ -179,6 +179,14 @@ async fn at_om(client: &Client, action: Action) -> Result<Outcome> {
         Action::RestoreVersion { path, version } => {
             let id = versions::parse_id(&version)?;
             objects.restore_version(key_name(&path), id).await?;
+        }
+        Action::Undelete { path, id, to } => {
+            let restored = undelete::restore(objects, key_name(&path), id.as_deref(), &to);
+            return restored.await.map(Outcome::Undeleted);
+        }
+        Action::PurgeDeleted { path, id } => {
+            let purged = undelete::purge(objects, key_name(&path), id.as_deref());
+            return purged.await.map(Outcome::Undeleted);
         }
         Action::CreateSnapshot { path, name } => drop(
             objects

@@ -11,7 +11,7 @@ use super::replies::actions::Outcome;
 use super::replies::files::Uploaded;
 use super::{
     Call, Json, Result, accounting, actions, browse, bucket, cluster, containers, files, hosts,
-    keys, live, namespace, people, protection, restore, settings, share, users, versions,
+    keys, live, namespace, people, protection, restore, settings, share, undelete, users, versions,
 };
 use crate::Action;
 use crate::web::App;
@@ -224,6 +224,10 @@ fn of_users() -> Vec<Route> {
         for_users("/browse/sizes", browse::sizes)
             .about("The largest entries of a path")
             .with::<String>("path", PATH),
+        for_users("/browse/deleted", undelete::list)
+            .about("The deleted and replaced files that are kept in and below a directory")
+            .with::<String>("path", PATH)
+            .with::<String>("prefix", "Only the names that begin with this"),
         for_users("/browse/diff", browse::diff)
             .about("The changes between two snapshots")
             .with::<String>("path", "`/VOLUME/BUCKET`")

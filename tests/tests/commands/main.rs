@@ -33,3 +33,4 @@ mod snapshots;
 mod tampering;
 mod terminal;
 mod tour;
+mod undelete;

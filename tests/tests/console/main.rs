@@ -117,6 +117,7 @@ fn run_in_browser(script: &str, datanodes: u16, user: Option<&str>) -> Cluster {
     if script == "files.js" {
         cluster.sh("volume create archive");
         cluster.sh("bucket create --layout obs --versioning archive/versioned");
+        cluster.sh("bucket create --undelete 1d archive/kept");
     }
     if script == "buckets.js" {
         cluster.succeed(&["admin", "encryption", "create", "secret"]);

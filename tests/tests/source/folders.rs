@@ -29,6 +29,7 @@ const CLI: &[&str] = &[
     "fs",
     "s3",
     "sh",
+    "undelete",
     "content",
     "shell",
     "mount_path",

@@ -17,6 +17,7 @@ mod guessed_ids;
 pub mod identities;
 pub mod issuers;
 pub mod journal;
+pub mod kept_files;
 mod moves;
 pub mod new_objects;
 pub mod notices;

@@ -186,6 +186,21 @@ impl Place {
         place.with_rules_for(Right::List, principal)
     }
 
+    /// Returns the place of a `key` that has lost its name. `path` has the inodes below the root, and ends with the target.
+    pub(super) fn of_former(
+        rows: &impl Rows,
+        (root, key): (&DirRef, &[u8]),
+        path: impl Iterator<Item = InodeRow>,
+        right: Right,
+        principal: &Principal,
+    ) -> Result<Self> {
+        let mut place = Self::of_directory(rows, root)?;
+        path.for_each(|row| place.descend(Depth::Key, Some(row)));
+        place.key = text(key);
+        Ok(place.with_rules_for(right, principal))
+    }
+
+    /// Adapts the stored policy and ACLs to a request of `principal`.
     fn with_rules_for(mut self, right: Right, principal: &Principal) -> Self {
         let is_closed = self.close_outdated(right);
         self.close_stage(right);

@@ -1,7 +1,7 @@
 //! Link: adds a hard link. With its second name, an inode moves permanently from `fileTable` to `inodeTable`.
 
 use ozone_proto::journal::JournalOperation;
-use ozone_proto::namespace::{InodeKind, InodeRow, LinkRequest, LinkResponse};
+use ozone_proto::namespace::{DirRef, InodeKind, InodeRef, InodeRow, LinkRequest, LinkResponse};
 use ozone_proto::om::Status;
 use ozone_tables::{ChildKey, FileId, InodeKey};
 
@@ -75,6 +75,21 @@ pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkRespons
     if draft::applies(apply, &dir) {
         return draft::names::link(request, source, &dir, apply);
     }
+    let (row, parent) = add_name(apply, source, dir, &request.name, JournalOperation::Link)?;
+    Ok(LinkResponse {
+        inode: Some(namespace::inode(&dir, &request.name, row)),
+        parent: without_location(parent),
+    })
+}
+
+/// Gives `source` a further name in its filesystem bucket, as `operation` in the journal. Returns its new row, and that of `dir`.
+pub(crate) fn add_name(
+    apply: &mut Apply<'_>,
+    source: &InodeRef,
+    dir: DirRef,
+    name: &[u8],
+    operation: JournalOperation,
+) -> Result<(InodeRow, InodeRow)> {
     bucket_layout::of(&dir).check_filesystem()?;
     let parent = namespace::directory(apply, &dir)?.row;
     implied::keep(apply, &dir, &parent)?;
@@ -93,8 +108,8 @@ pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkRespons
             format!("too many hard links: the limit is {MAX_LINKS}"),
         ));
     }
-    if namespace::child(apply, &dir, &request.name)?.is_some() {
-        return Err(refuse::exists(&request.name));
+    if namespace::child(apply, &dir, name)?.is_some() {
+        return Err(refuse::exists(name));
     }
     usage::boundaries::check_link(apply, source, &found, &dir)?;
     let mut row = found.row;
@@ -119,20 +134,17 @@ pub fn apply(request: &LinkRequest, apply: &mut Apply<'_>) -> Result<LinkRespons
             apply.log_entry_change(key.directory(), key.name());
         }
         Slot::Inode(_) => {}
-        Slot::Orphan(key) => return super::tmpfile::link(apply, key, &dir, &request.name),
+        Slot::Orphan(key) => return super::tmpfile::link(apply, key, &dir, name),
         _ => return Err(refuse::not_found(&source.name)),
     }
     apply.store(&Slot::Inode(shared), &row)?;
-    let key = ChildKey::of(&dir, &request.name);
+    let key = ChildKey::of(&dir, name);
     apply.put(tables::FILE, &key, &name_row);
     links::account_nlink(apply, file, &dir, 1)?;
-    links::add(apply, file, &dir, &request.name)?;
-    apply.name_changed(&dir, &request.name);
+    links::add(apply, file, &dir, name)?;
+    apply.name_changed(&dir, name);
     apply.account(&dir, usage::of_name(false));
-    journal::record(apply, JournalOperation::Link, (&dir, &request.name), &row)?;
+    journal::record(apply, operation, (&dir, name), &row)?;
     let parent = apply.touch_directory(&dir, 0)?;
-    Ok(LinkResponse {
-        inode: Some(namespace::inode(&dir, &request.name, row)),
-        parent: without_location(parent),
-    })
+    Ok((row, parent))
 }

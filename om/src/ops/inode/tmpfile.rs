@@ -4,13 +4,13 @@
 use ozone_common::ids::SessionId;
 use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{
-    CreateRequest, CreateResponse, DirRef, InodeKind, InodeRef, LinkResponse, OrphanRow,
+    CreateRequest, CreateResponse, DirRef, InodeKind, InodeRef, InodeRow, OrphanRow,
 };
 use ozone_tables::{FileId, InodeKey, SessionOrphanKey};
 
 use super::{commit, create};
 use crate::error::{Result, refuse};
-use crate::state::apply::{Apply, without_location};
+use crate::state::apply::Apply;
 use crate::state::content::packing_queue;
 use crate::state::journal;
 use crate::state::namespace::unlink::{self, NEVER_LINKED};
@@ -56,12 +56,13 @@ pub(super) fn create(
 }
 
 /// Gives the orphan at `key` the free name `name`. Refuses a file that had a name before, as linkat(2) does.
+/// Returns its row, and that of `dir`.
 pub(super) fn link(
     apply: &mut Apply<'_>,
     key: &InodeKey,
     dir: &DirRef,
     name: &[u8],
-) -> Result<LinkResponse> {
+) -> Result<(InodeRow, InodeRow)> {
     let orphan = tables::ORPHAN.get(apply, key)?;
     let Some(orphan) = orphan.filter(|orphan| orphan.linkable) else {
         return Err(refuse::not_found(name));
@@ -72,8 +73,5 @@ pub(super) fn link(
     packing_queue::update_location(apply, dir, name, &row)?;
     let parent = create::insert_entry(apply, dir, name, &mut row)?;
     journal::record(apply, JournalOperation::Link, (dir, name), &row)?;
-    Ok(LinkResponse {
-        inode: Some(namespace::inode(dir, name, row)),
-        parent: without_location(parent),
-    })
+    Ok((row, parent))
 }

@@ -30,6 +30,8 @@ pub(super) const EXEMPT: &[&str] = &[
     "PackInline RewriteExtents",
     // They act on drafts and copies, which have no lock. The tests of mounts edit locked versions.
     "AbandonDraft DeleteDraft KeepForDownloads ListDrafts Publish RecoverDraft",
+    // They act on deleted files, and replace no name.
+    "ListDeleted PurgeDeleted Undelete",
     // They read, change soft state, or propose other verbs.
     "CancelSnapshotDiffRequest ListSnapshotDiffJobRequest SnapshotDiffRequest SubmitSnapshotDiffRequest",
     "Checksum Fsck ListChanges ListOpenFiles MeasureSnapshot PreviewRestore ReadJournal ServiceListRequest StatFs",

@@ -8,3 +8,4 @@ mod lifecycle;
 mod model;
 mod oracle;
 mod protection;
+mod undelete;

@@ -6,6 +6,7 @@ use utoipa::ToSchema;
 
 use super::Empty;
 use super::restore::Restore;
+use super::undelete::Undeleted;
 
 /// The result of an action.
 #[derive(Serialize, ToSchema)]
@@ -16,6 +17,7 @@ pub(crate) enum Outcome {
     Restore(Restore),
     Link(ShareLink),
     User(AddedUser),
+    Undeleted(Undeleted),
     Done(Empty),
 }
 

@@ -18,6 +18,7 @@ pub(super) mod people;
 pub(super) mod protection;
 pub(crate) mod restore;
 pub(super) mod settings;
+pub(super) mod undelete;
 pub(super) mod users;
 
 use axum::http::StatusCode;

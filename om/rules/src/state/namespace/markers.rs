@@ -17,14 +17,14 @@ pub fn is_directory(name: &[u8], row: &InodeRow) -> bool {
 }
 
 /// Returns the prefixes of `key` that end with a slash, the shortest first.
-pub(crate) fn prefixes(key: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub fn prefixes(key: &[u8]) -> impl Iterator<Item = &[u8]> {
     (1..=key.len())
         .map(|end| &key[..end])
         .filter(|it| it.ends_with(b"/"))
 }
 
 /// Returns `key` without its last byte, so that its [`prefixes`] exclude the key itself.
-pub(crate) fn above(key: &[u8]) -> &[u8] {
+pub fn above(key: &[u8]) -> &[u8] {
     &key[..key.len().saturating_sub(1)]
 }
 

@@ -61,7 +61,7 @@ export const deleteForGood = (place: Place, { name, isDirectory }: Schema<'Entry
     title: `Delete ${name} for good`,
     text: isDirectory
       ? `The ${place.childKind} must be empty.`
-      : `${reason}It does not go to the trash. Only a snapshot can bring it back.`,
+      : `${reason}It does not go to the trash. Only a snapshot, or a bucket that keeps deleted files, can bring it back.`,
     confirm: 'Delete for good',
     danger: true,
     run: () => act({ action: 'delete', path: place.child(name) }).then(() => `Deleted ${name}.`),

@@ -8,6 +8,7 @@ import { amend, link } from '../../route.ts';
 import { Icon } from '../../ui/icons.tsx';
 import { Button, Card, Choice, Loaded, type Parent } from '../../ui/parts.tsx';
 import { create } from './actions.ts';
+import { Deleted } from './deleted.tsx';
 import { History, HistoryLink } from './history.tsx';
 import { Listing } from './listing.tsx';
 import { Place } from './place.ts';
@@ -161,12 +162,12 @@ function FilesPage({ path = '/', snapshot = '', compare, file, after, view, pref
   const sizes = usePoll(!place.snapshot && 'browse/sizes', { path: place.path }, POLL_MS).data;
   const isAbsent = place.snapshot && page.error?.status === 404;
   const entry = page.data?.entries.find((it) => it.name === file && !it.isDirectory);
-  const views = page.data?.hasVersions && !place.snapshot && (
+  const views = place.isInBucket && !place.snapshot && (
     <Choice
       label="View"
       options={[
         ['', 'Current'],
-        ['versions', 'Versions'],
+        page.data?.hasVersions ? ['versions', 'Versions'] : ['deleted', 'Deleted'],
       ]}
       value={view ?? ''}
       onChange={(chosen) => amend({ view: chosen, prefix: '', after: '' })}
@@ -191,6 +192,8 @@ function FilesPage({ path = '/', snapshot = '', compare, file, after, view, pref
         >
           {showsVersions ? (
             <Versions place={place} prefix={prefix} after={after} />
+          ) : view === 'deleted' && !place.snapshot ? (
+            <Deleted place={place} prefix={prefix} />
           ) : (
             <Loaded of={isAbsent ? { data: { entries: [], snapshots: [], hasVersions: false } } : page}>
               {(data) => (

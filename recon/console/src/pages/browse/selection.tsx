@@ -30,7 +30,7 @@ function remove(place: Place, { isObjectStore, hasVersions }: Reply<'browse'>, n
     ? ['They move to the directory .Trash of their bucket.', 'Move to trash']
     : hasVersions
       ? [VERSIONS_STAY, 'Delete']
-      : ['They do not go to the trash. Only a snapshot can bring them back.', 'Delete for good'];
+      : ['They do not go to the trash. Only a snapshot, or a bucket that keeps deleted files, can bring them back.', 'Delete for good'];
   // A second attempt repeats only the failures.
   const left = new Set(names);
   const run = async () => {

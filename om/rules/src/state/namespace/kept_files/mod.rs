@@ -8,12 +8,12 @@
 pub mod surplus;
 
 use ozone_proto::ids::ObjectId;
-use ozone_proto::namespace::{DirRef, InodeRow, KeptFileRow, Quota};
+use ozone_proto::namespace::{DirRef, InodeRow, KeptFileRow};
 use ozone_tables::{
     BucketIdKey, FileId, InodeKey, KeptAgeKey, KeptFileKey, KeptInodeKey, KeptOrder,
 };
 
-use super::{StoredInode, locations, paths, unlink};
+use super::{StoredInode, locations, markers, paths, unlink};
 use crate::error::{Result, refuse};
 use crate::state::apply::Apply;
 use crate::state::usage::kept;
@@ -149,6 +149,11 @@ pub fn add(
         return Ok(false);
     };
     entry.is_replaced = is_replaced;
+    if dir.is_object_store() {
+        // They protect the key also after they have moved or gone.
+        let above = markers::directories(apply, dir, markers::above(name))?;
+        entry.markers = above.iter().map(|it| it.object_id).collect();
+    }
     insert(apply, dir, &path, &entry)?;
     apply.keeping.last_file = Some((FileId::of(dir, row), entry.scopes));
     Ok(true)
@@ -270,40 +275,18 @@ fn remove(
     kept::remove_name(apply, root, &entry.scopes)
 }
 
-/// The inode of an entry that [`take`] has removed. The caller must give it a name.
-#[derive(Debug)]
-pub enum Taken {
-    /// An empty directory with its former id, and its quota.
-    Directory(InodeRow, Option<Quota>),
-    /// An inode that has no other name.
-    File(InodeRow),
-    /// An inode that has one.
-    Link(StoredInode),
-}
-
-/// Removes an entry in order to restore it.
-pub fn take(apply: &mut Apply<'_>, root: &DirRef, key: &KeptFileKey) -> Result<Taken> {
+/// Removes the entry of a file that has no other name, and returns its inode. The caller must give that a name.
+pub fn take(apply: &mut Apply<'_>, root: &DirRef, key: &KeptFileKey) -> Result<InodeRow> {
     let entry = tables::KEPT_FILE.get(apply, key)?;
     let entry = entry.ok_or_else(|| refuse::not_found(&key.path.0))?;
     remove(apply, root, key, &entry)?;
     let id = InodeKey::of(root, ObjectId(entry.object_id));
-    if let Some(mut row) = entry.directory {
-        if tables::DELETED_DIRECTORY.contains(apply, &id)? {
-            return Err(refuse::invalid(
-                "the OM is still deleting this directory: try again",
-            ));
-        }
-        (row.nlink, row.ctime_ns, row.update_id) = (2, apply.time_ns, apply.index);
-        apply.inode_changed(row.object_id);
-        return Ok(Taken::Directory(row, entry.quota));
-    }
-    match tables::ORPHAN.get(apply, &id)? {
-        Some(orphan) => Ok(Taken::File(InodeRow {
-            object_version: None,
-            ..unlink::revive(apply, &id, orphan)?
-        })),
-        None => Ok(Taken::Link(stored(apply, root, &entry)?)),
-    }
+    let orphan = tables::ORPHAN.get(apply, &id)?;
+    let orphan = orphan.ok_or_else(|| refuse::stale(entry.object_id))?;
+    Ok(InodeRow {
+        object_version: None,
+        ..unlink::revive(apply, &id, orphan)?
+    })
 }
 
 /// Removes an entry for good, if it exists. Its inode ends with the last one, once no session has it open.

@@ -1,0 +1,112 @@
+//! Finds the directories that a kept file has been in. Each may be live, also under another name, or kept itself.
+
+use ozone_proto::ids::ObjectId;
+use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, KeptFileRow, Quota};
+use ozone_tables::{FileId, InodeKey, KeptFileKey};
+
+use crate::access::kept_files::FormerName;
+use crate::error::Result;
+use crate::state::limits::MAX_DEPTH;
+use crate::state::namespace::{self, kept_files, locations};
+use crate::store::rows::Rows;
+use crate::tables;
+
+/// The directories of the entry that was looked up last. Most entries share them with their neighbour.
+#[derive(Default)]
+pub(super) struct Ancestry {
+    /// The entry's parent and markers.
+    of: (u64, Vec<u64>),
+    /// The highest first.
+    pub(super) directories: Vec<InodeRow>,
+    /// For each directory of a filesystem bucket: its entry and its quota, if it is deleted.
+    pub(super) entries: Vec<Option<(KeptFileKey, Option<Quota>)>>,
+    is_complete: bool,
+}
+
+impl Ancestry {
+    /// Turns to the directories of `entry`.
+    pub(super) fn find(
+        &mut self,
+        rows: &impl Rows,
+        root: &DirRef,
+        entry: &KeptFileRow,
+    ) -> Result<()> {
+        if (self.of.0, &self.of.1) == (entry.parent_id, &entry.markers) {
+            return Ok(());
+        }
+        *self = Self::default();
+        self.is_complete = match root.is_object_store() {
+            true => self.add_markers(rows, root, &entry.markers)?,
+            false => self.add_directories(rows, root, entry.parent_id)?,
+        };
+        self.of = (entry.parent_id, entry.markers.clone());
+        Ok(())
+    }
+
+    /// Returns the name for a check of rights.
+    pub(super) fn name<'a>(&'a self, root: &'a DirRef, key: &'a KeptFileKey) -> FormerName<'a> {
+        FormerName {
+            root,
+            path: &key.path.0,
+            directories: self.is_complete.then_some(&self.directories),
+        }
+    }
+
+    /// Returns the number of rows that the lookup and the checks of one name read, roughly.
+    pub(super) fn cost(&self, key: &KeptFileKey) -> usize {
+        let depth = key.path.0.iter().filter(|it| **it == b'/').count();
+        4 * (1 + depth + self.directories.len())
+    }
+
+    /// Returns whether the directories are those of a path with so many above it.
+    pub(super) fn has_depth(&self, depth: usize) -> bool {
+        self.is_complete && self.entries.len() == depth
+    }
+
+    fn add_directories(&mut self, rows: &impl Rows, root: &DirRef, mut id: u64) -> Result<bool> {
+        while id != root.bucket_id && self.directories.len() < MAX_DEPTH {
+            let object = ObjectId(id);
+            let live = namespace::directory_location(rows, root.volume(), root.bucket(), object)?;
+            let (row, entry) = if let Some(location) = live {
+                id = location.parent_id;
+                let row =
+                    namespace::subdirectory(rows, &root.with_parent(ObjectId(id)), &location.name)?;
+                (row, None)
+            } else if let Some((key, entry)) = kept_files::directory(rows, root, object)? {
+                id = entry.parent_id;
+                (
+                    Some(kept_files::inode(rows, root, &entry)?),
+                    Some((key, entry.quota)),
+                )
+            } else {
+                (None, None)
+            };
+            let Some(row) = row else { return Ok(false) };
+            self.directories.push(row);
+            self.entries.push(entry);
+        }
+        self.directories.reverse();
+        self.entries.reverse();
+        Ok(id == root.bucket_id)
+    }
+
+    fn add_markers(&mut self, rows: &impl Rows, root: &DirRef, ids: &[u64]) -> Result<bool> {
+        for id in ids.iter().copied().map(ObjectId) {
+            let found = match tables::ORPHAN.get(rows, &InodeKey::of(root, id))? {
+                Some(orphan) => orphan.inode,
+                None => {
+                    locations::find_file_in(rows, root.volume(), FileId::new(root.bucket(), id))?
+                        .map(|it| it.row)
+                }
+            };
+            let Some(marker) = found else {
+                return Ok(false);
+            };
+            self.directories.push(InodeRow {
+                kind: InodeKind::Directory.into(),
+                ..marker
+            });
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,187 @@
+//! `ozone undelete` brings back the files that a mount, S3 and Hadoop's shell have deleted.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
+use std::path::{Path, PathBuf};
+
+use ozone_tests::s3::S3;
+use ozone_tests::shell::run;
+use ozone_tests::{Cluster, ClusterOptions};
+use serde_json::Value;
+
+/// Starts a cluster whose bucket `s3v/work` keeps deleted files. Returns its directory too.
+fn start(layout: &str) -> (Cluster, PathBuf) {
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    cluster.sh("volume create s3v");
+    cluster.sh(&format!(
+        "bucket create --layout {layout} --undelete 1d s3v/work"
+    ));
+    let dir = cluster.mountpoint().join("s3v/work");
+    (cluster, dir)
+}
+
+fn undelete(cluster: &Cluster, line: &str) -> String {
+    cluster.succeed(&Vec::from_iter(
+        ["undelete"].into_iter().chain(line.split(' ')),
+    ))
+}
+
+fn refusal(cluster: &Cluster, line: &str) -> String {
+    let output = cluster.ozone(&Vec::from_iter(
+        ["undelete"].into_iter().chain(line.split(' ')),
+    ));
+    assert_eq!(output.status.code(), Some(255), "{output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+/// Makes a local tree with all that a filesystem bucket stores.
+fn make_tree(top: &Path, files: usize) {
+    for at in 0..files {
+        let dir = top.join(format!("d{}/e{}", at / 1000, at / 100 % 10));
+        fs::create_dir_all(&dir).unwrap();
+        let file = dir.join(format!("f{at}"));
+        let length = if at % 1000 == 7 { 100_000 } else { at % 50 };
+        fs::write(&file, at.to_string().repeat(length)).unwrap();
+        let id = Some(1000 + at as u32 % 3);
+        chown(&file, id, id).unwrap();
+        let mode = [0o644, 0o600, 0o444, 0o4755][at % 4];
+        fs::set_permissions(&file, fs::Permissions::from_mode(mode)).unwrap();
+        if at % 20 == 0 {
+            fs::hard_link(&file, top.join(format!("link{at}"))).unwrap();
+        }
+    }
+    fs::create_dir(top.join("empty")).unwrap();
+    symlink("d0/e0/f1", top.join("symlink")).unwrap();
+    run(top, "mkfifo", &["fifo"]);
+    run(top, "setfacl", &["-R", "-m", "u:1234:rX,d:g:77:rwx", "d0"]);
+    run(
+        top,
+        "setfattr",
+        &["-n", "user.note", "-v", "kept", "d0", "d0/e0/f0"],
+    );
+    chown(top.join("d0/e0"), Some(1001), Some(1002)).unwrap();
+    fs::set_permissions(top.join("d0/e0"), fs::Permissions::from_mode(0o2550)).unwrap();
+}
+
+/// Deletes a tree in each way, and compares the restored one with its source.
+fn restore_trees(files: usize) {
+    let (cluster, dir) = start("fso");
+    let (source, tree) = (cluster.scratch().join("source/"), dir.join("tree"));
+    make_tree(&source, files);
+    let rsync = |options: &str| {
+        let paths = [&source, &tree].map(|it| it.to_str().unwrap());
+        run(&dir, "rsync", &[options, "--delete", paths[0], paths[1]])
+    };
+    rsync("-aHAX");
+    let s3 = S3::of(&cluster, "root");
+    for way in ["rm", "aws", "fs"] {
+        // A shell in the tree keeps the kernel's inode of the removed directory.
+        let _inside = File::open(tree.join("d0")).unwrap();
+        match way {
+            "rm" => run(&dir, "rm", &["-rf", "tree"]),
+            "aws" => s3.aws(&["s3", "rm", "--recursive", "--quiet", "s3://work/tree/"]),
+            _ => cluster.succeed(&["fs", "-rm", "-r", "-skipTrash", "/s3v/work/tree"]),
+        };
+        assert!(!tree.join("d0/e0/f0").exists(), "{way}");
+        undelete(&cluster, tree.to_str().unwrap());
+        assert_eq!(rsync("-aHAXncOi"), "", "{way}");
+        assert_eq!(
+            undelete(&cluster, "--list --json /s3v/work").trim(),
+            "[ ]",
+            "{way}"
+        );
+    }
+    cluster.succeed(&["admin", "fsck", "--deep", "/s3v/work"]);
+}
+
+#[test]
+fn a_small_tree_comes_back_after_rm_s3_and_hadoop() {
+    restore_trees(60);
+}
+
+#[test]
+fn twenty_thousand_files_come_back_after_rm_s3_and_hadoop() {
+    restore_trees(20_000);
+}
+
+#[test]
+fn older_contents_are_listed_restored_beside_the_file_and_purged() {
+    for layout in ["fso", "obs"] {
+        let (cluster, dir) = start(layout);
+        let s3 = S3::of(&cluster, "root");
+        let headers = [("x-amz-meta-colour", "blue"), ("x-amz-tagging", "team=a")];
+        let first = s3.call_with_headers(("PUT", "/work/d/key", &[]), &headers, b"first");
+        s3.call("PUT", "/work/d/key", b"second");
+        s3.call("PUT", "/work/d/key", b"third");
+        assert!(refusal(&cluster, "/s3v/work/d/key").contains("--to"));
+        let listed: Value =
+            serde_json::from_str(&undelete(&cluster, "--list --json /s3v/work/d")).unwrap();
+        assert_eq!([&listed[0]["size"], &listed[1]["size"]], [6, 5]);
+        undelete(
+            &cluster,
+            &format!(
+                "/s3v/work/d/key --id {} --to /s3v/work/d/old",
+                listed[1]["id"]
+            ),
+        );
+        let old = s3.call("GET", "/work/d/old", b"");
+        assert_eq!(old.header("etag"), first.header("etag"));
+        assert_eq!(
+            [
+                old.header("x-amz-meta-colour"),
+                old.header("x-amz-tagging-count")
+            ],
+            [Some("blue"), Some("1")]
+        );
+        assert_eq!(fs::read(dir.join("d/old")).unwrap(), b"first");
+        assert_eq!(fs::read(dir.join("d/key")).unwrap(), b"third");
+        assert_eq!(
+            undelete(&cluster, "--purge /s3v/work/d"),
+            "Purged 1 name.\n"
+        );
+        assert!(refusal(&cluster, "/s3v/work/d").contains("no such deleted file"));
+
+        // A log that is deleted while it is written, in a directory that is in use.
+        fs::create_dir(dir.join("logs")).unwrap();
+        let mut log = File::create(dir.join("logs/log")).unwrap();
+        log.write_all(b"before ").unwrap();
+        drop(log);
+        let mut log = File::options()
+            .append(true)
+            .open(dir.join("logs/log"))
+            .unwrap();
+        let _inside = File::open(dir.join("logs")).unwrap();
+        fs::remove_dir_all(dir.join("logs")).unwrap();
+        log.write_all(b"while deleted ").unwrap();
+        undelete(&cluster, "/s3v/work/logs");
+        log.write_all(b"after").unwrap();
+        assert_eq!(fs::metadata(dir.join("logs/log")).unwrap().nlink(), 1);
+        drop(log);
+        assert_eq!(
+            fs::read(dir.join("logs/log")).unwrap(),
+            b"before while deleted after"
+        );
+        fs::write(dir.join("logs/next"), "new").unwrap();
+        cluster.succeed(&["admin", "fsck", "--deep", "/s3v/work"]);
+    }
+}
+
+#[test]
+fn a_directory_comes_back_with_its_quota_and_errors_name_their_remedies() {
+    let (cluster, dir) = start("fso");
+    fs::create_dir(dir.join("d")).unwrap();
+    fs::write(dir.join("d/a"), "a").unwrap();
+    cluster.sh("key setquota s3v/work/d --namespace-quota 1");
+    fs::remove_dir_all(dir.join("d")).unwrap();
+    assert!(refusal(&cluster, "/s3v/work/d --to /s3v/other/d").contains("stays in its bucket"));
+    assert!(refusal(&cluster, "/s3v/work/d --to /s3v/work/x/d").contains("create it"));
+    assert_eq!(undelete(&cluster, "/s3v/work/d"), "Restored 2 names.\n");
+    assert_eq!(
+        File::create(dir.join("d/b")).unwrap_err().kind(),
+        std::io::ErrorKind::QuotaExceeded
+    );
+
+    cluster.sh("bucket create s3v/plain");
+    assert!(refusal(&cluster, "/s3v/plain/f").contains("bucket update s3v/plain --undelete 1d"));
+}
