@@ -10,6 +10,8 @@ use parking_lot::Mutex;
 const LIFETIME: Duration = Duration::from_secs(20);
 /// Writes can fail with up to this fraction (1/n) of all space free: when two of three equal datanodes are full.
 const MAX_FREE_SHARE: u64 = 3;
+/// A report makes kept files give way only with less than this fraction free, because any user can send one.
+const KEPT_FREE_SHARE: u64 = 10;
 
 /// The shortage of space, and the garbage that can relieve it.
 #[derive(Default)]
@@ -50,11 +52,20 @@ impl SpacePressure {
     pub(crate) fn raise_if_plausible(&self, space: &StatFsResponse, now: Duration) {
         if space.available < space.capacity / MAX_FREE_SHARE {
             self.raise(now);
-            self.has_refusal.store(self.kept() > 0, Ordering::Relaxed);
         }
     }
 
-    /// Returns whether a writer has reported full disks since the last call.
+    /// Like [`raise_if_plausible`](Self::raise_if_plausible), for kept files. Returns the space that they can give.
+    pub(crate) fn claim_kept(&self, space: &StatFsResponse) -> u64 {
+        let kept = self.kept();
+        if kept == 0 || space.available >= space.capacity / KEPT_FREE_SHARE {
+            return 0;
+        }
+        self.has_refusal.store(true, Ordering::Relaxed);
+        kept
+    }
+
+    /// Returns whether a writer has claimed the space of kept files since the last call.
     pub(crate) fn take_refusal(&self) -> bool {
         self.has_refusal.swap(false, Ordering::Relaxed)
     }
@@ -100,6 +111,23 @@ mod tests {
         assert_eq!(awaited(), [11, 101]);
         pressure.turn_compaction_off();
         assert_eq!(awaited(), [1, 1]);
+    }
+
+    #[test]
+    fn kept_files_give_way_to_a_report_only_while_the_disks_are_nearly_full() {
+        let pressure = SpacePressure::default();
+        pressure.set_kept(7);
+        for (available, expected) in [(29, (7, true)), (30, (0, false))] {
+            let space = StatFsResponse {
+                capacity: 300,
+                available,
+                ..Default::default()
+            };
+            assert_eq!(
+                (pressure.claim_kept(&space), pressure.take_refusal()),
+                expected
+            );
+        }
     }
 
     #[test]

@@ -37,8 +37,9 @@ const ENTRY_SHARE: u64 = 10;
 /// Bounds the kept files of all buckets.
 pub(crate) struct KeptFileCleanup {
     runner: Arc<Runner>,
-    /// The index of the last command before the last search.
+    /// The indexes of the last command before the last search, and before the last look at the disks.
     searched: u64,
+    measured: u64,
     /// The monotonic times of the next search without a command, and of the next step for space.
     expiry_due: Duration,
     step_due: Duration,
@@ -63,7 +64,11 @@ impl Worker for KeptFileCleanup {
         }
         let spent = self.runner.leader.now().saturating_sub(began);
         if self.total.names > 0 && began >= self.step_due {
-            self.make_room(gate).await?;
+            let is_claimed = self.runner.leader.space_pressure.take_refusal();
+            // Without a command, nobody is writing.
+            if is_claimed || std::mem::replace(&mut self.measured, index) != index {
+                self.make_room(is_claimed, gate).await?;
+            }
         }
         Ok(match has_worked {
             true => Next::Now,
@@ -78,6 +83,7 @@ impl KeptFileCleanup {
         Self {
             runner,
             searched: 0,
+            measured: 0,
             expiry_due: Duration::ZERO,
             step_due: Duration::ZERO,
             buckets: Vec::new(),
@@ -142,8 +148,8 @@ impl KeptFileCleanup {
         Ok(page)
     }
 
-    /// Removes the oldest entries of the cluster if its disks are nearly full.
-    async fn make_room(&mut self, gate: &CancellationToken) -> Result<()> {
+    /// Removes the oldest entries of the cluster if its disks are nearly full, or if a writer has found them full.
+    async fn make_room(&mut self, is_claimed: bool, gate: &CancellationToken) -> Result<()> {
         let leader = &self.runner.leader;
         let mut excess = Amount::default();
         if leader.group.is_out_of_space() {
@@ -159,7 +165,7 @@ impl KeptFileCleanup {
             let garbage = leader.space_pressure.reclaimable(&totals, false);
             let free = space.available + leader.default_replication.stored_bytes(garbage);
             let step = space.capacity / FREE_SHARE;
-            if free < step || leader.space_pressure.take_refusal() {
+            if free < step || is_claimed {
                 excess.space = step;
                 leader.space_pressure.raise(leader.now());
             }

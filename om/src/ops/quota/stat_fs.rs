@@ -42,24 +42,21 @@ impl LeaderOperation for StatFsRequest {
         let (mut space, usable) = (cluster.usable(policy), |bytes| {
             policy.redundancy.usable_bytes(bytes)
         });
-        if self.out_of_space {
-            // Stranded space serves no writer.
-            let available = policy.redundancy.stored_bytes(space.with_spill);
-            leader.space_pressure.raise_if_plausible(
-                &StatFsResponse {
-                    available,
-                    ..cluster.raw
-                },
-                leader.now(),
-            );
-        }
         // Kept files give way to writers. One that has found the disks full waits for that, as for garbage.
         let (kept, mut awaited) = (usable(leader.space_pressure.kept()), 0);
         space.available += kept;
-        if !self.out_of_space {
+        if self.out_of_space {
+            // Stranded space serves no writer.
+            let seen = StatFsResponse {
+                available: policy.redundancy.stored_bytes(space.with_spill),
+                ..cluster.raw
+            };
+            leader
+                .space_pressure
+                .raise_if_plausible(&seen, leader.now());
+            awaited = usable(leader.space_pressure.claim_kept(&seen));
+        } else {
             space.with_spill += kept;
-        } else if leader.space_pressure.is_high(leader.now()) {
-            awaited = kept;
         }
         let (limits, garbage) = leader
             .read(move |rows| Ok((quotas::above(rows, &dir)?, block_usage::totals(rows)?)))

@@ -283,11 +283,21 @@ pub(super) fn explain(refusal: OmError, unlinked: Amount, may_end: bool) -> OmEr
 }
 
 /// Refuses the deletion of a bucket if open files would escape its quota, or that of its owner.
-pub fn check_closed(rows: &impl Rows, bucket: &BucketRow) -> Result<()> {
-    if !bucket.is_limited() || of_bucket(rows, bucket)?.space == 0 {
+pub fn check_closed(apply: &Apply<'_>, bucket: &BucketRow) -> Result<()> {
+    // The counter still has the drafts that the deletion has removed.
+    let mut open = of_bucket(apply, bucket)?;
+    for (key, _) in apply
+        .rows
+        .changed_rows(tables::ORPHAN.name())
+        .filter(|(_, new)| new.is_none())
+    {
+        let old = tables::ORPHAN.get(apply.rows.base(), &tables::ORPHAN.decode_key(key)?)?;
+        open = open - old.as_ref().map(charged).unwrap_or_default();
+    }
+    if !bucket.is_limited() || open.space == 0 {
         return Ok(());
     }
-    let orphans = tables::ORPHAN.scan(rows, &BucketIdKey::of_row(bucket).inodes(), MAX_SCANNED)?;
+    let orphans = tables::ORPHAN.scan(apply, &BucketIdKey::of_row(bucket).inodes(), MAX_SCANNED)?;
     if orphans.len() < MAX_SCANNED
         && orphans
             .iter()
