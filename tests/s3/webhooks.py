@@ -18,7 +18,7 @@ import boto3
 from botocore.config import Config
 
 from common import client, refused
-from sign_in_common import BINARY, DIR, SITE, eventually, fails, openssl, ozone
+from sign_in_common import BINARY, DIR, SITE, become, eventually, fails, openssl, ozone
 
 MOUNT = Path(sys.argv[4])
 TOOLS = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "ozone-tools/events"
@@ -168,16 +168,16 @@ def configuration():
     fails("webhook add a:b http://localhost", "name of a webhook")
     fails("webhook add hook ftp://localhost", "http://")
     receiver = Receiver("hook")
-    for reason, code, queues in [
-        ("ozone webhook add", "InvalidRequest", [queue("unknown")]),
-        ("names no webhook", "InvalidArgument", [queue("hook") | {"QueueArn": "http://localhost"}]),
-        ("s3:ObjectAccessed:*", "InvalidRequest", [queue("hook", ALL + ["s3:ObjectAccessed:*"])]),
-        ("prefix or suffix", "InvalidArgument", [queue("hook", infix="a")]),
-        ("only one", "InvalidArgument", [queue("hook", prefix="a", Prefix="b")]),
-        ("rename one", "InvalidRequest", [queue("hook") | {"Id": "same"}] * 2),
-        ("100 rules", "InvalidRequest", [queue("hook")] * 101),
+    for reason, queues in [
+        ("ozone webhook add", [queue("unknown")]),
+        ("names no webhook", [queue("hook") | {"QueueArn": "http://localhost"}]),
+        ("s3:ObjectAccessed:*", [queue("hook", ALL + ["s3:ObjectAccessed:*"])]),
+        ("prefix or suffix", [queue("hook", infix="a")]),
+        ("only one", [queue("hook", prefix="a", Prefix="b")]),
+        ("rename one", [queue("hook") | {"Id": "same"}] * 2),
+        ("100 rules", [queue("hook")] * 101),
     ]:
-        assert reason in str(refused(400, code, lambda: notify(*queues))), reason
+        assert reason in str(refused(400, "InvalidArgument", lambda: notify(*queues))), reason
     refused(501, "NotImplemented", notify, EventBridgeConfiguration={})
     refused(404, "NoSuchBucket", notify, bucket="nothing")
     assert configured() == {}
@@ -231,9 +231,6 @@ def rights():
 
     s3.create_bucket(Bucket="photos", ACL="private")
     receiver, games = Receiver("hook", "--user games"), client_of("games")
-    for line in "webhook list", "webhook remove hook", "webhook add own http://localhost":
-        done = subprocess.run([BINARY, "--conf", SITE, *line.split()], capture_output=True, text=True, env=os.environ | {"HADOOP_USER_NAME": "games"})
-        assert "not an administrator" in done.stderr, done
     assert "--user" in str(refused(403, "AccessDenied", lambda: notify(queue("hook"))))
 
     configure = {"Action": "s3:PutBucketNotification"}
@@ -273,6 +270,10 @@ def rights():
     put("open/b", "closed/b", bucket="tree")
     receiver.gets((PUT, "open/b"))
 
+    become("games")
+    for line in "webhook list", "webhook remove hook", "webhook add own http://localhost":
+        fails(line, "not an administrator")
+
 
 def failures():
     (DIR / "token").write_text(TOKEN + "\n")
@@ -304,7 +305,7 @@ def failures():
     assert set(failing.attempts) == {("/events", f"Bearer {TOKEN}")}
     assert {it[1] for it in healthy.attempts} == {None}
 
-    hanging.fails_with("deadline")
+    hanging.fails_with("timed out")
     released.set()
     hanging.drains()
     assert set(hanging.events()) == set(expected)
@@ -451,4 +452,6 @@ def faults():
     assert len(receiver.connections) < len(receiver.bodies) / 2
 
 
+# The first bucket creates the volume s3v.
+s3.create_bucket(Bucket="first")
 globals()[sys.argv[5]]()

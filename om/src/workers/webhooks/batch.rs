@@ -59,17 +59,6 @@ pub(super) struct Batch {
     pub(super) is_at_end: bool,
 }
 
-impl Batch {
-    pub(super) fn empty(next: Place) -> Self {
-        Self {
-            gap: None,
-            messages: Vec::new(),
-            next,
-            is_at_end: false,
-        }
-    }
-}
-
 /// A bucket, with its rules for one webhook.
 pub(super) struct Selection {
     bucket: BucketRow,
@@ -97,12 +86,12 @@ impl Selection {
         })
     }
 
-    /// Reads the entries that `principal` may see, like `ozone history`.
+    /// Reads the entries from `place` up to `limit` that `principal` may see, like `ozone history`.
     pub(super) fn read(
         &self,
         rows: &impl Rows,
         principal: Option<&Principal>,
-        place: Place,
+        (place, limit): (Place, JournalPosition),
         now_ms: u64,
     ) -> Result<Batch> {
         let request = ReadJournalRequest {
@@ -117,7 +106,8 @@ impl Selection {
             ..webhooks::journal_request(&self.bucket, &self.prefix)
         };
         let page = journal::read(rows, principal, &request)?;
-        let (mut entries, end) = (page.entries, page.next.unwrap_or(place.position));
+        let (mut entries, end) = (page.entries, page.next.unwrap_or(place.position).min(limit));
+        entries.retain(|it| it.position <= Some(limit));
         let first = place
             .tree
             .as_ref()

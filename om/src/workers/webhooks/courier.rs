@@ -13,7 +13,7 @@ use ozone_proto::webhook::{Author, Cursor, WebhookRow};
 use ozone_security::digest;
 use ozone_security::identity::SUPERUSER;
 use ozone_security::webhook::Receiver;
-use ozone_tables::DeliveryKey;
+use ozone_tables::{DeliveryKey, WebhookKey};
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, Semaphore};
 
@@ -24,7 +24,7 @@ use crate::ops::journal;
 use crate::request::authorize::check_enabled;
 use crate::request::runner::Runner;
 use crate::state::principal::Principal;
-use crate::state::webhooks;
+use crate::state::{self, webhooks};
 use crate::tables;
 
 /// Maximum number of the buckets that send to one webhook at a time. Only they hold a batch in memory.
@@ -139,8 +139,9 @@ impl Courier {
         }) = self.read().await?
         else {
             drop(turn);
-            // The delivery is removed, and the dispatcher stops this task.
-            return std::future::pending().await;
+            // Unless only the author has changed, the dispatcher soon stops this task.
+            leader.clock.sleep(FIRST_BACKOFF).await;
+            return Ok(());
         };
         if let Some(notice) = &gap {
             self.send(std::slice::from_ref(notice)).await?;
@@ -167,11 +168,19 @@ impl Courier {
         leader.delivery_errors.remove(&self.key);
     }
 
-    /// Returns `None` once the delivery is removed.
+    /// Returns `None` if the delivery or its webhook has changed meanwhile.
     async fn read(&self) -> Result<Option<Batch>> {
-        let (leader, key, id) = (&self.runner.leader, self.key, self.delivery_id);
-        let found = leader.read_cached(move |rows| tables::DELIVERY.get(rows, &key));
-        let Some(delivery) = found.await?.filter(|it| it.id == id) else {
+        let (leader, key, outlet) = (&self.runner.leader, self.key, self.outlet.clone());
+        let found = leader.read_cached(move |rows| {
+            let is_current = tables::WEBHOOK
+                .get(rows, &WebhookKey::new(&outlet.name))?
+                .is_some_and(|it| it == outlet.row);
+            let delivery = tables::DELIVERY.get(rows, &key)?.filter(|_| is_current);
+            Ok((delivery, state::journal::end(rows, key.bucket)?))
+        });
+        // Entries after `end` wait for the next batch: the author may lose its rights before they are written.
+        let (delivery, end) = found.await?;
+        let Some(delivery) = delivery.filter(|it| it.id == self.delivery_id) else {
             return Ok(None);
         };
         let author = delivery.author.clone().unwrap_or_default();
@@ -185,20 +194,16 @@ impl Courier {
         let read = leader.read(move |store| {
             let rows = &store.view();
             // The rules in this view must be those of that author.
-            let is_current = tables::DELIVERY
-                .get(rows, &key)?
-                .is_some_and(|it| it.id == id && it.author == delivery.author);
-            if !is_current {
-                return Ok(Batch::empty(place));
+            let now = tables::DELIVERY.get(rows, &key)?;
+            if now.is_none_or(|it| it.id != delivery.id || it.author != delivery.author) {
+                return Ok(None);
             }
-            Selection::find(rows, &name, &key, &delivery)?.read(
-                rows,
-                principal.as_ref(),
-                place,
-                now_ms,
-            )
+            let selection = Selection::find(rows, &name, &key, &delivery)?;
+            selection
+                .read(rows, principal.as_ref(), (place, end), now_ms)
+                .map(Some)
         });
-        read.await.map(Some)
+        read.await
     }
 
     /// Returns the author with its present rights, or `None` if nothing restricts it.
