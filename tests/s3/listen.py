@@ -54,7 +54,8 @@ def wait_for(difference):
 
 class Stream:
     def __init__(self, bucket, key=ROOT, events=ALL, **query):
-        target = f"/{bucket}?" + urlencode({"events": events, "ping": 1, **query}, doseq=True, quote_via=quote)
+        # As at MinIO, the signature has repeated parameters in the order of the URL. botocore sorts them.
+        target = f"/{bucket}?" + urlencode({"events": sorted(events), "ping": 1, **query}, doseq=True, quote_via=quote)
         request = AWSRequest("GET", ENDPOINT + target)
         if key:
             S3SigV4Auth(key, "s3", "us-east-1").add_auth(request)
@@ -83,7 +84,7 @@ class Stream:
     def expect(self, text):
         """Each word is a key after + for a creation, or - for a removal."""
         records = [self.record() for _ in text.split()]
-        found = ["-+"["Created" in it["eventName"]] + it["s3"]["object"]["key"] for it in records]
+        found = ["-+"["ObjectCreated" in it["eventName"]] + it["s3"]["object"]["key"] for it in records]
         assert found == text.split(), found
         return records
 
@@ -124,8 +125,8 @@ def events(mount):
     old, _, new = [s3.put_object(Bucket="versions", Key="key", Body=b"x" * n)["VersionId"] for n in (1, 2, 3)]
     for version in [{"VersionId": old}, {"VersionId": new}, {}]:
         s3.delete_object(Bucket="versions", Key="key", **version)
-    records = stream.expect("+key +key +key -key +key -key")
-    assert records[4]["s3"]["object"]["size"] == 2 and records[5]["eventName"].endswith("DeleteMarkerCreated"), records
+    records = stream.expect("+key +key +key +key -key")
+    assert records[3]["s3"]["object"]["size"] == 2 and records[4]["eventName"].endswith("DeleteMarkerCreated"), records
 
     assert "NotImplemented" in Stream("").refusal()
     assert "NoSuchBucket" in Stream("missing").refusal()
@@ -153,7 +154,7 @@ def rights(mount):
     for stream in streams:
         stream.expect("-a/open -a/private/ -a/ +b/file +b/")
 
-    ozone("s3 deletekey", deleted.access_key)
+    ozone("s3 deletekey -u sam", deleted.access_key)
     put("shared", "second")
     streams[0].ends("revoked")
     streams[1].expect("+second")
@@ -296,10 +297,16 @@ def mirror(mount, layout):
         become_equal(60)
         shutil.rmtree(root / "d")
         become_equal(41)
-        ozone("fs -rm -r -skipTrash /s3v/source/uploads")
+        if layout == "fso":
+            ozone("fs -rm -r -skipTrash /s3v/source/uploads")
+        else:
+            uploads = [{"Key": it} for it in in_bucket("source") if it.startswith("uploads/")]
+            s3.delete_objects(Bucket="source", Delete={"Objects": uploads})
         become_equal(11)
         for log in logs:
             assert '"error"' not in log.read_text(), log.read_text()
 
 
+# The first bucket makes the volume, with the rights for all users.
+s3.create_bucket(Bucket="first")
 globals()[SCENARIO](*MORE)

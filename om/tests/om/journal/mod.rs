@@ -215,7 +215,7 @@ fn the_removal_of_a_delete_marker_is_followed_by_a_write_of_the_uncovered_versio
     let (_dir, mut om) = new_om();
     object_store(&mut om);
     versions::set_versioning(&mut om, true);
-    let written = entries_of(&mut om, |om| [put(om, "key"), put(om, "key")]);
+    let written = entries_of(&mut om, |om| [(); 3].map(|()| put(om, "key")));
     let marker = entries_of(&mut om, |om| delete(om, "key")).remove(0);
     assert!(marker.is_delete_marker);
     let mut remove = |entry: &JournalEntry| {
@@ -224,6 +224,7 @@ fn the_removal_of_a_delete_marker_is_followed_by_a_write_of_the_uncovered_versio
     };
     assert_eq!(remove(&marker), "DeleteVersion key, Write key");
     assert_eq!(remove(&written[0]), "DeleteVersion key");
+    assert_eq!(remove(&written[2]), "DeleteVersion key, Write key");
     assert_eq!(remove(&written[1]), "Delete key");
 }
 

@@ -226,6 +226,12 @@ pub fn remove(
     };
     let operation = match found.slot {
         Slot::Version(_) => JournalOperation::DeleteVersion,
+        // The key stays. mc handles a removal and the creation that follows it in any order.
+        _ if newest_before(apply, root, name, found.row.version_time_ms())?
+            .is_some_and(|older| !older.is_delete_marker()) =>
+        {
+            JournalOperation::DeleteVersion
+        }
         _ => JournalOperation::Delete,
     };
     journal::record(apply, operation, (root, name), &found.row)?;
