@@ -58,10 +58,9 @@ pub mod authentication {
 
 /// The protocol types for volumes, buckets and keys.
 pub mod wire {
-    pub use ozone_proto::journal;
     pub use ozone_proto::{
-        BUFFERED, OWN_ROLE, bucket, encryption, hdds, identity, monitor, om, restore, settings,
-        sign_in, undelete, version, webhook,
+        BUFFERED, OWN_ROLE, bucket, encryption, hdds, identity, journal, monitor, om, restore,
+        settings, sign_in, undelete, version, webhook,
     };
 }
 

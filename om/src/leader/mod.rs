@@ -34,6 +34,7 @@ use ozone_proto::om::KeyArgs;
 use ozone_raft::Tenure;
 use ozone_tables::{DeliveryKey, LastSnapshotKey};
 use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 use crate::error::Result;
 use crate::leader::comparisons::Comparisons;
@@ -106,6 +107,8 @@ pub struct Leader {
     pub(crate) pack_until_ms: AtomicI64,
     /// Asks for the purge of deleted files before its regular round.
     pub(crate) purge_due: AtomicBool,
+    /// Ends the waits of readers when the OM stops. The tenure of a sole OM lasts until its requests are complete.
+    pub(crate) stopping: CancellationToken,
 }
 
 /// A leader is also a replica.
@@ -143,6 +146,7 @@ impl Leader {
             tenure_id: replica.clock.wall_ns(),
             inherited_snapshot,
             purge_due: AtomicBool::new(false),
+            stopping: CancellationToken::new(),
             expiry: Arc::new(ExpiryClock::new(replica.clock.clone(), last_tick)),
             witnessed: tokio::sync::Mutex::default(),
             open_files,

@@ -69,6 +69,7 @@ impl LeaderOperation for ReadJournalRequest {
             tokio::select! {
                 biased;
                 () = &mut deadline => return Ok(reply),
+                () = ctx.leader.stopping.cancelled() => return Ok(reply),
                 changed = changed(ctx.leader, bucket, end) => changed?,
             }
             let rest = Self {

@@ -125,6 +125,7 @@ impl Tenures {
             () = self.stop.cancelled() => {
                 workers.shutdown().await;
                 epoch.finish().await;
+                leader.stopping.cancel();
             }
             fatal = epoch.run() => {
                 self.serving.clear();

@@ -118,7 +118,7 @@ await runSteps({
     await tab.page.getByRole('link', { name: 'notes.txt', exact: true }).first().click();
     await tab.page.getByRole('heading', { name: 'notes.txt' }).waitFor();
     await tab.see('notes.txt → minutes.txt', tab.card('History'));
-    await tab.link('documents').click();
+    await tab.link('Files').click();
   },
 
   async 'a file leaves the trash, but replaces no other'(tab) {

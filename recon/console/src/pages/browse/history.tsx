@@ -44,7 +44,10 @@ export function History({ place, hours = '' }: { place: Place; hours?: string })
   const page = usePoll('browse/history', { path: place.path, since, limit: LIMIT }, 0);
   const columns: Column<Change & { at: number }>[] = [
     ['Time', ({ time }) => moment(time)],
-    ['Change', ({ operation }) => <Badge tone={operation === 'delete' ? 'critical' : ''}>{capitalized(operation.replace('-', ' '))}</Badge>],
+    [
+      'Change',
+      ({ operation }) => <Badge tone={operation === 'delete' ? 'critical' : ''}>{capitalized(operation.replace('-', ' '))}</Badge>,
+    ],
     ['Path', (change) => <Paths place={place} change={change} />],
     ['User', ({ user }) => user || '–'],
     ['Host', ({ host }) => host || '–'],

@@ -140,6 +140,10 @@ function HistoryPage({ path = '/', hours }: Partial<Record<string, string>>) {
     <>
       <div class="page-head">
         <Trail place={place} />
+        <a class="button" href={link('browse', { path: place.bucket })}>
+          <Icon name="folder" />
+          Files
+        </a>
       </div>
       <History place={place} hours={hours} />
     </>
@@ -165,10 +169,7 @@ function FilesPage({ path = '/', snapshot = '', compare, file, after, view, pref
   const views = place.isInBucket && !place.snapshot && (
     <Choice
       label="View"
-      options={[
-        ['', 'Current'],
-        page.data?.hasVersions ? ['versions', 'Versions'] : ['deleted', 'Deleted'],
-      ]}
+      options={[['', 'Current'], page.data?.hasVersions ? ['versions', 'Versions'] : ['deleted', 'Deleted']]}
       value={view ?? ''}
       onChange={(chosen) => amend({ view: chosen, prefix: '', after: '' })}
     />
