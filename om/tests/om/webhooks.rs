@@ -163,6 +163,27 @@ fn the_removal_of_a_webhook_or_a_bucket_leaves_no_rule_and_no_delivery() {
 }
 
 #[test]
+fn a_restore_gives_each_delivery_a_gap_and_keeps_its_waiting_entries() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = start(&dir);
+    notify(&mut om, &["a"]);
+    put(&mut om, "first");
+    notify(&mut om, &["a", "b"]);
+    put(&mut om, "second");
+    let before = deliveries(&om);
+    assert!(om.call(Body::BeginEpoch(Default::default())).success());
+    assert_eq!(before.len(), 2);
+    for ((_, old), (_, new)) in before.into_iter().zip(deliveries(&om)) {
+        let read = |row: &DeliveryRow| {
+            let after = row.cursor.unwrap().position;
+            journal::read(&*om.state.store().unwrap(), &bucket(&om), after, 100).unwrap()
+        };
+        assert!(read(&new).has_gap && new.id != old.id);
+        assert!(read(&new).entries.ends_with(&read(&old).entries));
+    }
+}
+
+#[test]
 fn notifications_and_a_journal_that_is_off_exclude_each_other() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = start(&dir);

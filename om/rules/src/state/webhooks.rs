@@ -121,6 +121,26 @@ pub fn remove(apply: &mut Apply<'_>, name: &str) -> Result<usize> {
     Ok(deliveries.len())
 }
 
+/// Gives each delivery a gap. After a restore from a backup, its receiver may have heard of changes that are undone.
+pub fn interrupt(apply: &mut Apply<'_>) -> Result<()> {
+    for (name, webhook) in all(apply)? {
+        // This write makes the leader load its deliveries again.
+        apply.put(tables::WEBHOOK, &WebhookKey::new(&name), &webhook);
+        for (key, mut row) in deliveries(apply, &webhook)? {
+            let position = row
+                .cursor
+                .get_or_insert_default()
+                .position
+                .get_or_insert_default();
+            // No entry has this position, and it skips none.
+            (position.index, position.ordinal) = (position.index.saturating_sub(1), u32::MAX);
+            row.id = apply.index;
+            apply.put(tables::DELIVERY, &key, &row);
+        }
+    }
+    Ok(())
+}
+
 /// Returns the longest text that begins the prefix of each rule for `webhook`.
 pub fn common_prefix<'a>(notifications: &'a Notifications, webhook: &str) -> &'a str {
     let rules = notifications

@@ -7,11 +7,11 @@ use crate::error::Result;
 use crate::ops::operation::{Operation, RowBound, Space, Targets, Verb, WriteOperation};
 use crate::state::apply::Apply;
 use crate::state::content::move_journal;
-use crate::state::history;
+use crate::state::{history, webhooks};
 
 impl Operation for BeginEpochRequest {
     type Reply = BeginEpochResponse;
-    const VERB: Verb = Verb::write(Access::Internal, RowBound::Few, Space::Frees);
+    const VERB: Verb = Verb::write(Access::Internal, RowBound::Limited, Space::Frees);
 
     fn targets(&self, _targets: &mut Targets<'_>) {}
 }
@@ -20,6 +20,7 @@ impl WriteOperation for BeginEpochRequest {
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
         history::begin_epoch(ctx, &self.lost.clone().unwrap_or_default())?;
         move_journal::begin_following(ctx)?;
+        webhooks::interrupt(ctx)?;
         Ok(BeginEpochResponse {})
     }
 }
