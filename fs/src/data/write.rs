@@ -144,6 +144,7 @@ impl DataWriter {
             write,
             admission,
         } = to;
+        file.inode.note_edit(file.user.get());
         if write.from_mapping {
             self.after_write_back(&file.inode, write, data);
         } else if is_cached(&file, write) {

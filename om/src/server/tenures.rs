@@ -40,6 +40,7 @@ use crate::workers::restore::Restorer;
 use crate::workers::s3_secrets::EncryptSecrets;
 use crate::workers::schedules::Scheduler;
 use crate::workers::stalls::StallWatch;
+use crate::workers::unfinished::UnfinishedFiles;
 use crate::workers::webhooks::Dispatcher;
 use crate::workers::write_leases::WriteLeaseWatch;
 use crate::workers::{
@@ -200,9 +201,7 @@ impl Tenures {
         workers.spawn(PurgedNames {
             runner: runner.clone(),
         });
-        workers.spawn(crate::workers::unfinished::UnfinishedFiles::new(
-            runner.clone(),
-        ));
+        workers.spawn(UnfinishedFiles::new(runner.clone()));
         workers.spawn(UploadCleanup {
             runner: runner.clone(),
             interval: duration("ozone.om.open.mpu.cleanup.service.interval")?,

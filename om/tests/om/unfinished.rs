@@ -128,7 +128,10 @@ fn a_synced_file_is_announced_once_at_its_finish_and_stays_as_it_is() {
         it.finish(&file);
         it.finish(&file);
         assert_eq!(it.writes(), ["log 6 ann"]);
-        assert_eq!((it.row(&file), it.om.rows(tables::UNFINISHED)), (before, 0));
+        assert_eq!(
+            (it.row(&file), it.om.keys(tables::UNFINISHED).len()),
+            (before, 0)
+        );
     }
 }
 
@@ -166,7 +169,7 @@ fn a_removed_file_is_announced_only_if_it_was_finished_before() {
             it.finish(&file);
         }
         assert_eq!(it.writes(), ["closed 3 ann"]);
-        assert_eq!(it.om.rows(tables::UNFINISHED), 0);
+        assert_eq!(it.om.keys(tables::UNFINISHED).len(), 0);
     }
 }
 
@@ -207,7 +210,7 @@ fn the_last_part_of_a_file_finishes_it_and_the_last_layout_ignores_that() {
         it.om.batch(it.session, parts.to_vec());
         assert_eq!(it.writes(), expected);
         assert_eq!(
-            it.om.rows(tables::UNFINISHED),
+            it.om.keys(tables::UNFINISHED).len(),
             usize::from(layout.is_none())
         );
     }

@@ -172,7 +172,7 @@ fn the_other_interfaces_announce_each_upload_append_and_truncation_with_its_orig
     hdfs.append("/vol/fso/web", b"two");
     let appended = ozone_fs::fs_with(&cluster, &["-appendToFile", "-", "/vol/fso/web"], b"three");
     assert!(appended.status.success(), "{appended:?}");
-    ozone_fs::ok(&cluster, &["-truncate", "2", "/vol/fso/web"]);
+    hdfs.ok("POST /vol/fso/web?op=TRUNCATE&newlength=2");
     let s3 = S3::of(&cluster, "bilbo");
     cluster.sh("bucket link vol/fso s3v/link");
     assert_eq!(s3.call("PUT", "/link/object", b"text").status, 200);
@@ -180,7 +180,7 @@ fn the_other_interfaces_announce_each_upload_append_and_truncation_with_its_orig
         "web 3 root 127.0.0.1 httpfs",
         "web 6 root 127.0.0.1 httpfs",
         "web 11 root 127.0.0.1 shell",
-        "web 2 root 127.0.0.1 shell",
+        "web 2 root 127.0.0.1 httpfs",
         "object 4 bilbo 127.0.0.1 s3",
     ];
     await_writes(

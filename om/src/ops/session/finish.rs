@@ -2,14 +2,16 @@
 
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{FinishFilesRequest, FinishFilesResponse, InodeRef};
-use ozone_proto::om::OmRequest;
 use ozone_proto::om::om_request::Body;
+use ozone_proto::om::{OmRequest, Status};
 use ozone_tables::UnfinishedKey;
 
-use crate::access::rights::Access;
-use crate::error::Result;
+use crate::access::rights::{Access, Right};
+use crate::error::{OmError, Result};
 use crate::leader::Leader;
-use crate::ops::operation::{Operation, Proposer, RowBound, Space, Targets, Verb, WriteOperation};
+use crate::ops::operation::{
+    Operation, Prepare, Proposer, RowBound, Space, Targets, Verb, WriteOperation,
+};
 use crate::state::apply::Apply;
 use crate::state::message::internal_request;
 use crate::state::target::Target;
@@ -24,17 +26,26 @@ impl Operation for FinishFilesRequest {
     type Reply = FinishFilesResponse;
     const VERB: Verb = Verb {
         since_layout: Feature::Journal.layout(),
-        ..Verb::write(Access::Internal, RowBound::Limited, Space::Frees)
+        // It may take the path of a client's request, which recalls delegations. `prepare` refuses clients.
+        ..Verb::write(Access::Right(Right::Write), RowBound::Limited, Space::Frees)
     };
 
     fn targets(&self, targets: &mut Targets<'_>) {
         for file in &self.files {
-            targets.name(Target::Inode(Some(file)));
+            targets.add(Target::Inode(Some(file)));
         }
     }
 }
 
 impl WriteOperation for FinishFilesRequest {
+    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        let message = "only the OM itself finishes files: report them in a Release";
+        match ctx.is_internal() {
+            true => Ok(()),
+            false => Err(OmError::refused(Status::PermissionDenied, message)),
+        }
+    }
+
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         for file in &self.files {
             unfinished::finish(apply, self.session, file)?;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use ozone_om::state::namespace::unlink::UNKNOWN_HOLDERS;
 use ozone_proto::namespace::{
-    ByteRange, CloseSessionRequest, CreateRequest, DelegateRangeRequest, GetAttrRequest, Inode,
-    InodeKind, KeepAliveRequest, Recall, ReleaseRequest, RenewLeasesRequest,
-    ReturnDelegationRequest, UnsentFile, UnsentFiles,
+    ByteRange, CloseSessionRequest, CommitRequest, CreateRequest, DelegateRangeRequest,
+    FinishFilesRequest, GetAttrRequest, Inode, InodeKind, KeepAliveRequest, Recall, ReleaseRequest,
+    RenewLeasesRequest, ReturnDelegationRequest, UnsentFile, UnsentFiles,
 };
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -355,6 +355,35 @@ async fn a_command_of_an_ended_session_is_refused() {
     let late = mount.call(mkdir("late")).await;
     assert_eq!(late.status(), Status::SessionExpired, "{late:?}");
     assert_eq!(mount.user.lookup(tree, "late").await, None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_leader_announces_the_closed_file_of_a_mount_that_reports_none() {
+    let cluster = secure::start(0);
+    let mount = Mount::open(User::new(&cluster, UNPRIVILEGED_USER)).await;
+    let tree = mount.user.bucket("tree").await;
+    let file = mount.user.create(tree, "file", 0o644).await.r#ref;
+    let commit = Body::Commit(CommitRequest {
+        r#ref: file.clone(),
+        extents: vec![secure::byte_at(0)],
+        // Only a trusted mount may name another user.
+        writer: "root".to_owned(),
+        ..Default::default()
+    });
+    assert_eq!(mount.call(commit.clone()).await.status(), Status::Ok);
+    let finish = Body::FinishFiles(FinishFilesRequest {
+        session: mount.session,
+        files: Vec::from_iter(file),
+    });
+    assert_eq!(mount.call(finish).await.status(), Status::PermissionDenied);
+    let entry = wait_for(TIMEOUT, || {
+        let history = cluster.succeed(&["history", "--json", "/vol/tree/file"]);
+        let entry = history.lines().find(|it| it.contains(r#""size":1,"#));
+        entry.map(str::to_owned).ok_or(history.clone())
+    });
+    let user = format!(r#""user":"{UNPRIVILEGED_USER}""#);
+    assert!(entry.contains(&user), "{entry}");
+    assert_eq!(mount.call(commit).await.status(), Status::Ok, "it lives");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -9,11 +9,9 @@ mod read;
 pub mod tree;
 mod write;
 
-pub use self::write::record_finished;
-
 pub use self::bounds::{Due, configure, due, forget, is_on, is_recording, trim};
 pub use self::read::{Page, end, read, seek};
 pub use self::write::{
-    Rights, record, record_at, record_bucket_rights, record_exchange, record_rename, record_upload,
-    record_write,
+    Rights, record, record_at, record_bucket_rights, record_exchange, record_finished,
+    record_rename, record_upload, record_write,
 };

@@ -14,6 +14,7 @@ use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::content::etag;
 use crate::state::namespace::{self, Slot, StoredInode, implied, links, paths};
+use crate::state::unfinished::is_unfinished;
 use crate::store::layout_version::Feature;
 use crate::tables;
 
@@ -279,7 +280,7 @@ fn append(
     if entry.kind() == JournalKind::File
         && matches!(operation, JournalOperation::Rename | JournalOperation::Link)
     {
-        entry.is_unfinished = crate::state::unfinished::is_unfinished(apply, dir, row)?;
+        entry.is_unfinished = is_unfinished(apply, dir, row)?;
     }
     if let Some((dir, name)) = to {
         let path = paths::of(apply, dir, name)?.unwrap_or_default();
