@@ -39,9 +39,9 @@ def put(bucket, *keys):
         s3.put_object(Bucket=bucket, Key=key, Body=key.encode())
 
 
-def key_of(user):
-    lines = dict(it.split("=", 1) for it in ozone(f"s3 createkey -u {user}").splitlines() if "=" in it)
-    return Credentials(lines["awsAccessKey"], lines["awsSecret"])
+def key_of(user, *options):
+    lines = dict(it.split("=", 1) for it in ozone(f"s3 createkey -u {user}", *options).splitlines() if "=" in it)
+    return Credentials(lines["awsAccessKey"], lines["awsSecret"], lines.get("awsSessionToken"))
 
 
 def wait_for(difference):
@@ -158,8 +158,7 @@ def rights(mount):
     put("shared", "second")
     streams[0].ends("revoked")
     streams[1].expect("+second")
-    lines = dict(it.split("=", 1) for it in ozone("s3 createkey -u sam --valid 3s").splitlines() if "=" in it)
-    Stream("shared", Credentials(lines["awsAccessKey"], lines["awsSecret"])).ends("expired")
+    Stream("shared", key_of("sam", "--valid", "5s")).ends("expired")
     ozone("sh bucket removeacl -a user:sam:rl s3v/shared")
     put("shared", "third")
     streams[1].ends("sam")
