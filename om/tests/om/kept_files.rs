@@ -1,7 +1,7 @@
 //! The deleted and replaced files that a bucket keeps.
 
 use ozone_kv::Keys;
-use ozone_model::Redundancy;
+use ozone_model::{ContentUsage, Redundancy};
 use ozone_om::state::namespace;
 use ozone_om::state::namespace::kept_files::{self, MAX_PER_PATH, surplus};
 use ozone_om::state::usage::kept;
@@ -25,9 +25,37 @@ use crate::quotas::{corrections, delete_tree, raise_mode, set_quota};
 use crate::support::{Om, extent, id, inline, rename, unlink};
 use crate::versions::set_versioning;
 
-const DAY: Undelete = Undelete {
+pub(crate) const DAY: Undelete = Undelete {
     retention_ms: 86_400_000,
 };
+
+pub(crate) fn set(om: &mut Om, value: Option<Undelete>) -> Status {
+    let request = SetBucketSettingRequest {
+        volume: "vol".into(),
+        bucket: "bucket".into(),
+        kind: SettingKind::Undelete.into(),
+        value: value.map(Into::into),
+        expected: None,
+    };
+    om.call(Body::SetBucketSetting(request)).status()
+}
+
+/// Returns the counter of the only bucket with kept files, which must agree with the rows.
+pub(crate) fn usage(om: &Om, root: DirRef) -> Amount {
+    let store = om.state.store().unwrap();
+    let orphans = tables::ORPHAN
+        .scan(&*store, &Keys::all(), usize::MAX)
+        .unwrap();
+    let closed = orphans.into_iter().filter(|(_, it)| it.is_only_kept());
+    let counted = Amount {
+        space: closed
+            .map(|(_, it)| it.inode.unwrap().content_usage().amount().space)
+            .sum(),
+        names: om.keys(tables::KEPT_FILE).len() as u64,
+    };
+    assert_eq!(kept::of_bucket(&*store, root.bucket()).unwrap(), counted);
+    counted
+}
 
 /// A bucket with three copies that keeps files for a day, and no session.
 struct Rig {
@@ -51,19 +79,8 @@ impl Rig {
             _dir: dir,
         };
         it.close(session);
-        assert_eq!(it.set(Some(DAY)), Status::Ok);
+        assert_eq!(set(&mut it.om, Some(DAY)), Status::Ok);
         it
-    }
-
-    fn set(&mut self, value: Option<Undelete>) -> Status {
-        let request = SetBucketSettingRequest {
-            volume: "vol".into(),
-            bucket: "bucket".into(),
-            kind: SettingKind::Undelete.into(),
-            value: value.map(Into::into),
-            expected: None,
-        };
-        self.om.call(Body::SetBucketSetting(request)).status()
     }
 
     /// Applies the request of a client.
@@ -169,7 +186,7 @@ impl Rig {
     /// Returns the number of entries, and the bytes of one copy.
     fn usage(&self) -> [u64; 2] {
         assert_eq!(corrections(&self.om, self.root), []);
-        let amount = kept::of_bucket(&*self.om.state.store().unwrap(), self.root.bucket()).unwrap();
+        let amount = usage(&self.om, self.root);
         [amount.names, amount.space / 3]
     }
 
@@ -543,8 +560,11 @@ fn a_bucket_with_only_kept_files_can_be_deleted_and_frees_them() {
 #[test]
 fn nothing_is_kept_without_the_setting_which_a_gdpr_bucket_refuses() {
     let mut it = Rig::new(false);
-    assert_eq!(it.set(Some(Undelete::default())), Status::InvalidRequest);
-    assert_eq!(it.set(None), Status::Ok);
+    assert_eq!(
+        set(&mut it.om, Some(Undelete::default())),
+        Status::InvalidRequest
+    );
+    assert_eq!(set(&mut it.om, None), Status::Ok);
     it.put("a/b", 1);
     it.delete("a/b");
     it.assert_no_trace();

@@ -15,6 +15,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
 use crate::fixture::snapshot;
+use crate::kept_files;
 use crate::quotas::set_quota;
 use crate::support::{Om, inline};
 
@@ -167,7 +168,7 @@ fn effect(om: &Om, session: u64, batch: &BatchRequest, max_run: usize) -> (Effec
 #[test]
 fn runs_have_the_effect_of_single_parts_beside_quotas_snapshots_links_and_orphans() {
     let (mut statuses, mut reads) = (Vec::new(), [0, 0]);
-    for seed in 0..12 {
+    for seed in 0..15 {
         let temp = tempfile::tempdir().unwrap();
         let mut om = Om::open(temp.path());
         let (root, session) = om.bucket();
@@ -178,6 +179,9 @@ fn runs_have_the_effect_of_single_parts_beside_quotas_snapshots_links_and_orphan
             directories: vec![root],
             files: Vec::new(),
         };
+        if seed >= 12 {
+            assert_eq!(kept_files::set(&mut om, Some(kept_files::DAY)), Status::Ok);
+        }
         // A mount gets a reservation only from the larger quota.
         if let Some((space, names)) =
             [None, Some((12_000, 25)), Some((16 << 20, 100))][seed as usize % 3]
@@ -207,6 +211,7 @@ fn runs_have_the_effect_of_single_parts_beside_quotas_snapshots_links_and_orphan
             reads = [reads[0] + single.1, reads[1] + joined.1];
             om.call_as(session, Body::Batch(batch));
         }
+        assert_eq!(kept_files::usage(&om, root).names > 0, seed >= 12);
     }
     for status in [Status::Ok, Status::QuotaExceeded, Status::Stale] {
         assert!(statuses.contains(&(status as u32)), "{status:?}");

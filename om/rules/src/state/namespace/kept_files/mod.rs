@@ -169,9 +169,8 @@ pub fn add_directory(
         && let Some(row) = super::subdirectory(apply, dir, name)?
     {
         let location = super::directory_location(apply, dir.volume(), dir.bucket(), id)?;
-        let location = location.unwrap_or_default();
-        entry.had_entries = location.usage.is_some_and(|it| it.names > 0);
-        (entry.directory, entry.quota) = (Some(row), location.quota);
+        entry.had_entries = !super::is_empty(apply, &dir.with_parent(id))?;
+        (entry.directory, entry.quota) = (Some(row), location.and_then(|it| it.quota));
         insert(apply, dir, &path, &entry)?;
     }
     Ok(())
