@@ -190,7 +190,7 @@ def faults(leader, gateway):
     os.kill(int(leader), signal.SIGKILL)
     os.kill(int(gateway), signal.SIGCONT)
     put("bucket", "after")
-    stream.expect("-a/before +b/before -b/before +after")
+    stream.expect("-a/before +b/before -b/before -b/ +after")
 
     os.kill(int(gateway), signal.SIGSTOP)
     ozone("sh bucket update s3v/bucket --journal off")
