@@ -9,11 +9,13 @@ use ozone_proto::journal::*;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::*;
+use ozone_proto::settings::{Journal, SetBucketSettingRequest, SettingKind};
 use tempfile::TempDir;
 
 use crate::object_store::object_store;
-use crate::objects::{args, delete, put};
+use crate::objects::{args, delete, page, put};
 use crate::support::{Om, rename, unlink};
+use crate::versions;
 
 const TEAM: u32 = 500;
 
@@ -193,10 +195,14 @@ impl Bucket {
 
     /// Lets all entries reach their age.
     fn trim(&mut self, limit: u32) {
+        self.trim_to(i64::MAX, limit);
+    }
+
+    fn trim_to(&mut self, cutoff_ms: i64, limit: u32) {
         let purge = PurgeRequest {
             journals: vec![JournalCutoff {
                 bucket_id: self.root.bucket_id,
-                cutoff_ms: i64::MAX,
+                cutoff_ms,
             }],
             limit,
             ..Default::default()
@@ -502,4 +508,54 @@ fn former_directories_go_after_their_entries() {
         assert_eq!(bucket.former_rows(), 0);
         assert!(bucket.om.keys(tables::BUCKET_JOURNAL_DUE).is_empty());
     }
+}
+
+#[test]
+fn the_size_of_a_journal_bounds_its_former_directories() {
+    let mut bucket = Bucket::new(false);
+    let smallest = Journal {
+        max_bytes: 64 << 10,
+        ..Default::default()
+    };
+    bucket.call(Body::SetBucketSetting(SetBucketSettingRequest {
+        volume: "vol".into(),
+        bucket: "bucket".into(),
+        kind: SettingKind::Journal.into(),
+        value: Some(smallest.into()),
+        expected: None,
+    }));
+    for (count, is_kept) in [(20, true), (200, false)] {
+        (0..count).for_each(|n| bucket.put(&format!("tree/{n:0200}/")));
+        bucket.remove_tree("tree");
+        bucket.om.purge();
+        assert!(bucket.former_rows() > 2 * count);
+        bucket.trim_to(0, 1000);
+        assert_eq!(bucket.former_rows() > 0, is_kept);
+        assert_eq!(bucket.lines(None, &request("")).is_empty(), !is_kept);
+    }
+}
+
+#[test]
+fn the_removal_of_an_old_version_does_not_reveal_a_name_from_a_deleted_directory() {
+    let mut bucket = Bucket::new(true);
+    versions::set_versioning(&mut bucket.om, true);
+    bucket.mkdir("d/", 0o700);
+    bucket.put("d/secret");
+    bucket.remove("d/secret");
+    bucket.remove("d/");
+    let all = ListObjectsRequest {
+        prefix: Some("d/secret".into()),
+        versions: Some(true),
+        limit: Some(10),
+        ..Default::default()
+    };
+    for version in page(&bucket.om, all).objects.iter().rev() {
+        versions::remove(&mut bucket.om, version);
+    }
+    let lines = bucket.lines(None, &request("d/secret"));
+    assert!(
+        lines.contains(&"DeleteVersion d/secret".to_owned()),
+        "{lines:?}"
+    );
+    assert_eq!(bucket.seen(&stranger(), "", "secret"), NONE);
 }
