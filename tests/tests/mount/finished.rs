@@ -174,6 +174,7 @@ fn the_other_interfaces_announce_each_upload_append_and_truncation_with_its_orig
     assert!(appended.status.success(), "{appended:?}");
     hdfs.ok("POST /vol/fso/web?op=TRUNCATE&newlength=2");
     let s3 = S3::of(&cluster, "bilbo");
+    fs::create_dir_all(cluster.mountpoint().join("s3v")).unwrap();
     cluster.sh("bucket link vol/fso s3v/link");
     assert_eq!(s3.call("PUT", "/link/object", b"text").status, 200);
     let expected = [
