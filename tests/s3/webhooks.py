@@ -24,6 +24,7 @@ MOUNT = Path(sys.argv[4])
 TOOLS = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "ozone-tools/events"
 ALL = ["s3:ObjectCreated:*", "s3:ObjectRemoved:*"]
 PUT, DELETE = "ObjectCreated:Put", "ObjectRemoved:Delete"
+SIZES = [100, 300, 500]
 TOKEN = "the-token-of-the-receiver"
 s3 = client(retries={"max_attempts": 10})
 
@@ -394,7 +395,7 @@ def faults():
         """Each key grows twice, so its sizes show the order of its events."""
         for number in itertools.count():
             key = f"{way.__name__}-{number}"
-            for size in 100, 200, 300:
+            for size in SIZES:
                 way(bucket, key, b"x" * size)
             finished[bucket, key] = way
             if done.wait(0.02):
@@ -442,7 +443,9 @@ def faults():
             if found["sequencer"] > newest.get(key, ""):
                 newest[key] = found["sequencer"]
                 sizes.setdefault(key, []).append(found["size"])
-        wrong = {key: sizes.get(key) for key in finished if sizes.get(key) != [100, 200, 300]}
+        # A mount announces a file once if it is opened again right after its close.
+        allowed = lambda way: [SIZES, SIZES[1:], SIZES[::2], SIZES[2:]] if way == by_mount else [SIZES]
+        wrong = {key: sizes.get(key) for key, way in finished.items() if sizes.get(key) not in allowed(way)}
         assert not wrong and len(sizes) == len(finished), (len(wrong), list(wrong.items())[:10])
 
     eventually(check)
