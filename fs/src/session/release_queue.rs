@@ -9,10 +9,34 @@ use tokio::sync::{Mutex, MutexGuard, mpsc};
 /// closed that is open again.
 pub(crate) struct ReleaseQueue {
     sender: mpsc::UnboundedSender<u64>,
-    /// The files of the last direct release, which bypasses the queue.
-    direct_ids: parking_lot::Mutex<Vec<u64>>,
-    /// Held during a direct release.
-    direct: Mutex<()>,
+    /// A direct release, which bypasses the queue.
+    direct: RunningCall,
+    /// A report of finished files.
+    report: RunningCall,
+}
+
+/// A call to the OM, for which opens of its files wait.
+#[derive(Default)]
+struct RunningCall {
+    /// The files of the last call.
+    ids: parking_lot::Mutex<Vec<u64>>,
+    /// Held during a call.
+    running: Mutex<()>,
+}
+
+impl RunningCall {
+    async fn begin(&self, ids: &[u64]) -> MutexGuard<'_, ()> {
+        let guard = self.running.lock().await;
+        *self.ids.lock() = ids.to_vec();
+        guard
+    }
+
+    async fn wait(&self, id: u64) {
+        let is_listed = self.ids.lock().contains(&id);
+        if is_listed {
+            drop(self.running.lock().await);
+        }
+    }
 }
 
 #[boxed_async]
@@ -21,8 +45,8 @@ impl ReleaseQueue {
         let (sender, due) = mpsc::unbounded_channel();
         let queue = Self {
             sender,
-            direct_ids: parking_lot::Mutex::default(),
-            direct: Mutex::default(),
+            direct: RunningCall::default(),
+            report: RunningCall::default(),
         };
         (queue, due)
     }
@@ -34,17 +58,22 @@ impl ReleaseQueue {
 
     /// Delays opens of the files until the guard is dropped. Replaces the `opening` lock for inodes that are not cached.
     pub(crate) async fn begin_direct(&self, ids: &[u64]) -> MutexGuard<'_, ()> {
-        let guard = self.direct.lock().await;
-        *self.direct_ids.lock() = ids.to_vec();
-        guard
+        self.direct.begin(ids).await
     }
 
     /// Waits for a direct release of the file, which would undo a concurrent open.
     pub(crate) async fn wait_direct(&self, id: u64) {
-        let is_listed = self.direct_ids.lock().contains(&id);
-        if is_listed {
-            drop(self.direct.lock().await);
-        }
+        self.direct.wait(id).await;
+    }
+
+    /// Delays opens of the files for writing until the guard is dropped.
+    pub(crate) async fn begin_report(&self, ids: &[u64]) -> MutexGuard<'_, ()> {
+        self.report.begin(ids).await
+    }
+
+    /// Waits for a report that the file is finished. A change that overtook it would be announced half done.
+    pub(crate) async fn wait_report(&self, id: u64) {
+        self.report.wait(id).await;
     }
 }
 

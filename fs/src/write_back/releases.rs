@@ -100,7 +100,6 @@ impl Releaser {
             // A queued change may open the file at the OM, which must precede the release.
             let _ = self.queue.drain().await;
         }
-        let finished = self.take_finished(&batch);
         let (mut ids, mut locked) = (Vec::new(), Vec::new());
         for inode in &batch {
             let opening = inode.opening.lock().await;
@@ -156,7 +155,11 @@ impl Releaser {
             drop(opening);
             self.inodes.drop_unused(inode.id);
         }
-        // Last, because it waits for a command, and no open may wait for that.
+        // Last, because it waits for a command, and no reader may wait for that.
+        let due = Vec::from_iter(batch.into_iter().filter(|it| it.is_finished()));
+        let due_ids = Vec::from_iter(due.iter().map(|it| it.id));
+        let _reporting = self.releases.begin_report(&due_ids).await;
+        let finished = self.take_finished(&due);
         let namespace = self.sessions.namespace();
         if let Err(error) = namespace.report_finished(session.id(), &finished).await {
             tracing::warn!(%error, "the OM announces finished files only after their last close");
@@ -166,7 +169,7 @@ impl Releaser {
     /// Returns the finished files of which the OM has all changes. The others come back with a later batch.
     fn take_finished(&self, batch: &[Arc<Inode>]) -> Vec<u64> {
         let mut ids = Vec::new();
-        for inode in batch.iter().filter(|it| it.is_finished()) {
+        for inode in batch {
             if inode.has_queued_changes() || inode.has_unqueued_data() {
                 self.releases.push(inode.id);
             } else if inode.take_finished() {

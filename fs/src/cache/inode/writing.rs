@@ -81,13 +81,17 @@ impl Inode {
     }
 
     /// Returns whether the file [is finished](Self::is_finished). The caller must then tell the OM.
+    /// A file that is open for writing again waits for that close, because its next change could overtake the report.
     pub(crate) fn take_finished(&self) -> bool {
         self.with_writing(|it| {
-            let is_finished = it.stage == Stage::Finished;
-            if is_finished {
-                it.stage = Stage::Reported;
+            if it.stage != Stage::Finished {
+                return false;
             }
-            is_finished
+            it.stage = match it.handles {
+                0 => Stage::Reported,
+                _ => Stage::Changed,
+            };
+            it.stage == Stage::Reported
         })
     }
 }

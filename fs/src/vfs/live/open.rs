@@ -109,10 +109,15 @@ impl Opener {
     /// Opens an existing file with the `flags` of open(2).
     pub(super) async fn open(&self, caller: &Caller, ino: u64, flags: i32) -> Result<Opened> {
         let inode = self.inodes.get(ino)?;
-        let _opening = inode.opening.lock().await;
+        let opening = inode.opening.lock().await;
         self.register_open(caller, &inode, flags).await?;
         let opened = self.handles.open(&inode, flags);
         inode.await_pages().await;
+        drop(opening);
+        // The handle keeps a further report from beginning.
+        if is_writable(flags) {
+            self.releases.wait_report(inode.id).await;
+        }
         Ok(opened)
     }
 
