@@ -18,7 +18,7 @@ pub(crate) struct JournalOptions {
     /// Keep the entries of the journal for this long (at first: 7d)
     #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_unit)]
     journal_age: Option<Duration>,
-    /// Keep at most so many bytes of entries (at first: 64MB)
+    /// Keep at most so many bytes of entries (at first: 64MB; more needs an administrator)
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     journal_size: Option<u64>,
 }

@@ -52,6 +52,13 @@ fn only_the_owner_changes_the_journal_and_the_leader_trims_it_by_its_age() {
     });
     let refusal = cluster.sh_refused("bucket update shared/owned --journal-size 2GB");
     assert!(refusal.contains("1 GiB"), "{refusal}");
+    let large = Journal {
+        max_bytes: 65 << 20,
+        ..Default::default()
+    };
+    let refusal = set("bilbo", large).unwrap_err();
+    assert_eq!(refusal.om_status(), Some(Status::PermissionDenied));
+    set("root", large).unwrap();
     set("bilbo", off).unwrap();
     let info = cluster.sh("bucket info shared/owned");
     assert!(info.contains(r#""enabled" : false"#), "{info}");

@@ -3,6 +3,7 @@
 use ozone_proto::namespace::{BucketRow, InodeRow};
 use ozone_proto::om::BucketLayoutProto;
 use ozone_proto::restore::CloneBucketRequest;
+use ozone_proto::settings::Journal;
 
 use crate::access::rules;
 use crate::error::{Result, refuse};
@@ -47,7 +48,11 @@ pub(super) fn create(
         encryption: source.encryption.clone(),
         public_access_block: source.public_access_block,
         ownership: source.ownership,
-        journal: source.journal,
+        // A larger journal needs an administrator.
+        journal: source.journal.map(|it| Journal {
+            max_bytes: it.max_bytes.min(Journal::in_effect(None, false).max_bytes),
+            ..it
+        }),
         ..namespace::bucket(apply, volume, name)?
     };
     // Only the text of a policy names its bucket.
