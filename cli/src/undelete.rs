@@ -170,7 +170,7 @@ impl UndeleteArgs {
             if report.older > 0 {
                 let older = count(report.older as u64);
                 print_line(&format!(
-                    "Left {older} of earlier deletions: see --list, and add them with --since."
+                    "Left {older} of other deletions: see --list, and use --since or their own paths."
                 ))
                 .await?;
             }

@@ -1,5 +1,6 @@
 //! Lists, restores and purges the deleted and replaced files that a bucket keeps (docs/guide/undelete.md).
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -70,6 +71,8 @@ impl DeletedFilter {
         entries.retain(|it| has_new_path || !it.is_back);
         let all = entries.len();
         entries.retain(|it| it.deleted_ms >= start_ms);
+        let times = HashMap::from_iter(entries.iter().map(|it| (it.path.clone(), it.deleted_ms)));
+        entries.retain(|it| is_at(it, path) || !is_spent_log(it, &times));
         UndeleteChoice {
             older: all - entries.len(),
             entries,
@@ -80,6 +83,19 @@ impl DeletedFilter {
 fn is_at(entry: &DeletedEntry, path: &str) -> bool {
     let name = entry.path.strip_suffix(b"/").unwrap_or(&entry.path);
     name == path.trim_matches('/').as_bytes() || entry.path == path.as_bytes()
+}
+
+/// Whether SQLite itself has removed the file. It commits by that, and would undo the commit if the file came back.
+/// `chosen` has the times of the other deletions.
+fn is_spent_log(entry: &DeletedEntry, chosen: &HashMap<Bytes, i64>) -> bool {
+    let database = |suffix: &[u8]| entry.path.strip_suffix(suffix).map(|it| chosen.get(it));
+    let is_spent = match (database(b"-journal"), database(b"-wal")) {
+        (Some(database_ms), _) => database_ms.is_none_or(|it| entry.deleted_ms < *it),
+        // The last log of a closed database repeats only pages that it has.
+        (_, Some(database_ms)) => database_ms.is_none(),
+        (None, None) => false,
+    };
+    is_spent && !entry.is_directory
 }
 
 fn start_of_latest(entries: &[DeletedEntry]) -> i64 {
@@ -268,6 +284,27 @@ mod tests {
         assert_eq!(
             ids(DeletedFilter::default().choose("t", left, false)),
             (vec![], 1)
+        );
+    }
+
+    #[test]
+    fn a_log_of_sqlite_comes_back_only_if_it_went_with_its_database() {
+        let entries = listing(&[
+            ("a.db", 10, ""),
+            ("a.db-journal", 9, ""),
+            ("b.db", 11, ""),
+            ("b.db-journal", 12, ""),
+            ("c.db", 14, ""),
+            ("c.db-wal", 13, ""),
+            ("live.db-journal", 15, ""),
+            ("live.db-wal", 16, ""),
+        ]);
+        let all = DeletedFilter::default();
+        let named = all.choose("live.db-wal", entries[7..].to_vec(), false);
+        assert_eq!(ids(named), (vec![16], 0));
+        assert_eq!(
+            ids(all.choose("", entries, false)),
+            (vec![10, 11, 12, 14, 13], 3)
         );
     }
 

@@ -352,6 +352,33 @@ fn a_private_directory_protects_its_files_after_its_deletion_or_rename() {
 }
 
 #[test]
+fn a_private_marker_protects_the_keys_that_are_deleted_after_it() {
+    let mut it = Rig::new(true);
+    it.make(ANN, "private/", 0o700);
+    it.make(ANN, "private/f", 0o644);
+    it.delete("private/");
+    it.delete("private/f");
+    assert!(it.sees(BOB, "private/f").is_empty());
+    assert_eq!(it.undelete(BOB, "private/f", ""), (0, 1));
+    assert_eq!(it.undelete(ANN, "private/f", ""), (1, 0));
+    assert_eq!(it.row("private/").mode, 0o700);
+}
+
+#[test]
+fn an_empty_directory_that_s3_has_deleted_comes_back_as_a_key() {
+    let mut it = Rig::new(false);
+    it.make(ROOT, "d/", 0o755);
+    let request = DeleteKeyRequest {
+        key_args: args("d/"),
+        holders: None,
+        as_object: Some(true),
+    };
+    it.run(ROOT, Body::DeleteKeyRequest(request));
+    assert_eq!(it.undelete(ROOT, "d", ""), (1, 0));
+    assert!(!it.row("d/").implied);
+}
+
+#[test]
 fn only_owners_reach_a_file_whose_directory_is_forgotten() {
     in_both_layouts(|mut it| {
         it.make(ANN, "d/", 0o777);

@@ -3,8 +3,6 @@
 //! Suppose that Ann deletes `private/notes`, which has the mode 0644, and then renames or deletes `private`. That directory still
 //! decides. So does any directory that has its path now: it may be the restored one, which Ann has closed since.
 
-use ozone_model::NativeAcl;
-use ozone_model::native_acl::LIST;
 use ozone_proto::namespace::{DirRef, InodeRow};
 
 use super::decision::Ground;
@@ -127,8 +125,7 @@ impl Principal {
             true => BUCKET + 1 + markers::directories(rows, name.root, above)?.len(),
             false => BUCKET + 1 + markers::prefixes(above).count(),
         };
-        let shows_names =
-            |dir: &InodeRow| dir.follows_parent || dir.rights_of(&self.identity) & LIST != 0;
+        let shows_names = |dir: &InodeRow| self.may_descend(dir);
         for directories in name.ancestries(rows)? {
             let at = (name.root, parent_prefix(name.path));
             let place = Place::of_former(rows, at, directories.into_iter(), Right::List, self)?;

@@ -145,7 +145,7 @@ impl Restore<'_> {
         ancestry: &Ancestry,
     ) -> Result<bool, Stop> {
         let root = self.root;
-        let row = kept_files::inode(apply, &root, entry)?;
+        let mut row = kept_files::inode(apply, &root, entry)?;
         self.check_source(apply, (key, entry), ancestry, &row)
             .map_err(skip)?;
         let path = self.destination(&key.path.0);
@@ -159,6 +159,9 @@ impl Restore<'_> {
         if namespace::is_dir(&row) {
             let is_missing = namespace::subdirectory_id(apply, &dir, name)?.is_none();
             if is_missing {
+                // S3 makes a directory implicit when it deletes it. Without content, it must have been explicit.
+                let below = KeptFileKey::with_prefix(&root, &prefix_below(&key.path.0));
+                row.implied = row.implied && tables::KEPT_FILE.any(apply, &below)?;
                 self.copy_directory(apply, (&dir, name), &row, entry.quota)?;
             }
             self.note_filled(key);

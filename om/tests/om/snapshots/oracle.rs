@@ -60,7 +60,7 @@ pub(super) fn oracle(from: &Tree, to: &Tree, root: u64) -> Vec<DiffEntry> {
         let mut locations = BTreeMap::<u64, Vec<EntryLocation>>::new();
         for (location, entry) in tree {
             locations
-                .entry(entry.row.object_id)
+                .entry(entry.row.first_id())
                 .or_default()
                 .push(location.clone());
         }

@@ -19,7 +19,7 @@ const pathOf = (place: Place, { name, id }: Row) => place.child(name) + (id ? ''
 function summary(verb: string, { changed, skipped, firstSkipped, older }: Schema<'Undeleted'>) {
   const done = `${verb} ${counted(changed, 'name')}.`;
   if (skipped) throw new Error(`${done} Skipped ${counted(skipped, 'name')}. ${firstSkipped}`);
-  return older ? `${done} Left ${counted(older, 'name')} of earlier deletions.` : done;
+  return older ? `${done} Left ${counted(older, 'name')} of other deletions.` : done;
 }
 
 function restore(place: Place, row: Row) {

@@ -150,13 +150,37 @@ pub fn add(
     };
     entry.is_replaced = is_replaced;
     if dir.is_object_store() {
-        // They protect the key also after they have moved or gone.
-        let above = markers::directories(apply, dir, markers::above(name))?;
-        entry.markers = above.iter().map(|it| it.object_id).collect();
+        entry.markers = markers_above(apply, (dir, name), row)?;
     }
     insert(apply, dir, &path, &entry)?;
     apply.keeping.last_file = Some((FileId::of(dir, row), entry.scopes));
     Ok(true)
+}
+
+/// Returns the ids of the directories that protect the key `row`, also after they have moved or gone. A recursive deletion
+/// by S3 removes them before their keys.
+fn markers_above(
+    rows: &impl Rows,
+    (root, key): (&DirRef, &[u8]),
+    row: &InodeRow,
+) -> Result<Vec<u64>> {
+    let mut ids = Vec::new();
+    for prefix in markers::prefixes(markers::above(key)) {
+        if let Some(live) = markers::directory(rows, root, prefix)? {
+            ids.push(live.object_id);
+            continue;
+        }
+        let of_prefix = KeptFileKey::of_path(root, prefix);
+        for (_, entry) in tables::KEPT_FILE.scan(rows, &of_prefix, MAX_PER_PATH)? {
+            if entry.deleted_ms.cast_unsigned() >= row.btime_ns / 1_000_000
+                && markers::is_directory(prefix, &inode(rows, root, &entry)?)
+            {
+                ids.push(entry.object_id);
+                break;
+            }
+        }
+    }
+    Ok(ids)
 }
 
 /// Precedes the removal of the directory `name`, which has the id `id`.
