@@ -186,7 +186,7 @@ enum Command {
     /// Runs Hadoop filesystem shell commands. See `ozone fs -help`.
     #[command(disable_help_flag = true)]
     Fs(FsArgs),
-    /// Shows who has created, changed, renamed or deleted a path, or follows its changes.
+    /// Shows or follows the changes of a path, with their users.
     History(ozone_cli::HistoryArgs),
     /// Manages the keys of S3 users, and bucket policies.
     S3(S3Args),

@@ -159,20 +159,20 @@ impl Bucket {
 
     fn read(
         &self,
-        who: Option<&Principal>,
+        caller: Option<&Principal>,
         request: &ReadJournalRequest,
     ) -> Result<ReadJournalResponse> {
-        journal::read(&*self.om.state.store().unwrap(), who, request)
+        journal::read(&*self.om.state.store().unwrap(), caller, request)
     }
 
-    fn lines(&self, who: Option<&Principal>, request: &ReadJournalRequest) -> Vec<String> {
+    fn lines(&self, caller: Option<&Principal>, request: &ReadJournalRequest) -> Vec<String> {
         let line = |it: &JournalEntry| {
             let [old, new] = [&it.path, &it.new_path].map(|it| String::from_utf8_lossy(it));
             format!("{:?} {old} {new}", it.operation())
                 .trim_end()
                 .to_owned()
         };
-        self.read(who, request)
+        self.read(caller, request)
             .unwrap()
             .entries
             .iter()
@@ -180,15 +180,15 @@ impl Bucket {
             .collect()
     }
 
-    /// Returns the entries of `path` that `who` sees, and that have `word`.
-    fn seen(&self, who: &Principal, path: &str, word: &str) -> Vec<String> {
-        let mut lines = self.lines(Some(who), &request(path));
+    /// Returns the entries of `path` that `caller` sees, and that have `word`.
+    fn seen(&self, caller: &Principal, path: &str, word: &str) -> Vec<String> {
+        let mut lines = self.lines(Some(caller), &request(path));
         lines.retain(|it| it.contains(word));
         lines
     }
 
-    fn refusal(&self, who: &Principal, path: &str) -> String {
-        let error = self.read(Some(who), &request(path)).unwrap_err();
+    fn refusal(&self, caller: &Principal, path: &str) -> String {
+        let error = self.read(Some(caller), &request(path)).unwrap_err();
         assert_eq!(error.status(), Status::PermissionDenied, "{error}");
         error.to_string()
     }

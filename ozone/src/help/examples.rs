@@ -109,7 +109,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("Find the snapshots that have a file", "ozone sh snapshot versions vol/data/notes.txt"),
     ("List a tree", "ozone fs -ls -R /vol/data"),
     ("Upload a file", "ozone fs -put notes.txt /vol/data"),
-    ("Find out who has deleted a file", "ozone history /vol/data/notes.txt"),
+    ("Find the user that has deleted a file", "ozone history /vol/data/notes.txt"),
     ("Show the last hour of a directory in a mount", "ozone history ./reports --since 1h"),
     ("Pass new changes to a program", "ozone history /vol/data --since 0s --follow --json"),
     ("Create your secret, as variables for AWS tools", "ozone s3 getsecret -e"),

@@ -162,7 +162,7 @@ fn after_command(at: JournalPosition) -> JournalPosition {
     }
 }
 
-/// What one request sees of a bucket's entries.
+/// The filter of one request for a bucket's entries.
 pub struct Sight<'a, R> {
     /// The caller, and the place of the bucket.
     checked: Option<(&'a Principal, Place)>,

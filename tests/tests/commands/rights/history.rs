@@ -6,7 +6,7 @@ use super::listings::shared_buckets;
 use super::*;
 
 #[test]
-fn a_member_learns_who_has_removed_a_shared_directory_and_a_stranger_does_not() {
+fn a_member_sees_the_removal_of_a_shared_directory_and_a_stranger_does_not() {
     let secure = shared_buckets();
     for bucket in ["tree", "flat"] {
         let dir = format!("s3v/{bucket}/team");

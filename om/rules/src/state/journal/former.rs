@@ -1,6 +1,6 @@
 //! The directories that the paths of old entries have led through.
 //!
-//! The rights of those directories decide who sees an entry, not the rights of later ones with the same names. So a name
+//! The rights of those directories decide about an entry, not the rights of later ones with the same names. So a name
 //! that a directory leaves gets a row with its rights, for as long as the journal has earlier entries. In an object store,
 //! where keys need no directory, a name that gets its first one has an empty row.
 

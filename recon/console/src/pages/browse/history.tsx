@@ -1,4 +1,4 @@
-// Who has changed a bucket, a directory or a file.
+// The changes of a bucket, a directory or a file, with their users.
 
 import { useMemo } from 'preact/hooks';
 import { usePoll } from '../../api.ts';
