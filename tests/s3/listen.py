@@ -119,6 +119,11 @@ def events(mount):
     stream.expect("-out/p1.csv -out/p2.txt -out/p4.csv -out/q/3.csv -out/")
     put("tree", "out/p5.csv")
     filtered.expect("+out/p1.csv +out/p4.csv +out/p5.csv")
+    s3.put_object(Bucket="tree", Key="implied/folder/")
+    for key in ["out/p5.csv", "implied/folder/"]:
+        s3.delete_object(Bucket="tree", Key=key)
+    put("tree", "last")
+    stream.expect("+out/p5.csv +implied/folder/ -out/p5.csv -implied/folder/ +last")
 
     ozone("sh bucket create --layout obs --versioning s3v/versions")
     stream = Stream("versions")
@@ -190,7 +195,7 @@ def faults(leader, gateway):
     os.kill(int(leader), signal.SIGKILL)
     os.kill(int(gateway), signal.SIGCONT)
     put("bucket", "after")
-    stream.expect("-a/before +b/before -b/before -b/ +after")
+    stream.expect("-a/before +b/before -b/before +after")
 
     os.kill(int(gateway), signal.SIGSTOP)
     ozone("sh bucket update s3v/bucket --journal off")

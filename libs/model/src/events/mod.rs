@@ -19,7 +19,7 @@ pub enum Dialect {
     Minio,
 }
 
-/// What has happened to a key.
+/// The kind of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EventName {
     /// An upload, or any other finished file under a new name.
@@ -75,7 +75,7 @@ pub fn is_sent(pattern: &str) -> bool {
 /// A change of one key.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Event<'a> {
-    /// What has happened.
+    /// The kind.
     pub name: EventName,
     /// The key, without escapes.
     pub key: String,

@@ -3,7 +3,7 @@
 use ozone_model::prefixes::directory_id;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::journal::JournalOperation;
-use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, UnlinkRequest, UnlinkResponse};
+use ozone_proto::namespace::{DirRef, InodeRow, UnlinkRequest, UnlinkResponse};
 use ozone_proto::om::Status;
 use ozone_tables::ChildKey;
 
@@ -176,12 +176,9 @@ pub fn detach_directory(
     name: &[u8],
     id: ObjectId,
 ) -> Result<InodeRow> {
-    let removed = InodeRow {
-        object_id: id.0,
-        kind: InodeKind::Directory.into(),
-        ..Default::default()
-    };
-    journal::record(apply, JournalOperation::Delete, (dir, name), &removed)?;
+    if let Some(removed) = namespace::subdirectory(apply, dir, name)? {
+        journal::record(apply, JournalOperation::Delete, (dir, name), &removed)?;
+    }
     kept_files::add_directory(apply, (dir, name), id)?;
     apply.delete(tables::DIRECTORY, &ChildKey::of(dir, name));
     let below = usage::limits::remove_directory(apply, dir, id)?;

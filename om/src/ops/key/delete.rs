@@ -188,12 +188,12 @@ impl<'k> Object<'k> {
         Ok(matches.then_some(Self { dir, name, found }))
     }
 
-    /// Removes a file, or marks a directory as implied. Returns the id of the directory to [`prune`].
+    /// Removes a file, or marks a directory as implied. Returns the directory to [`prune`].
     pub(crate) fn remove(
         self,
         apply: &mut Apply<'_>,
         holders: Option<&OpenHolders>,
-    ) -> Result<u64> {
+    ) -> Result<Emptied> {
         apply.usage.is_exempt = true;
         let Self {
             dir,
@@ -203,19 +203,42 @@ impl<'k> Object<'k> {
         if !namespace::is_dir(&found.row) {
             unlink::drop_name(apply, &dir, name, found, holders)?;
             apply.touch_directory(&dir, 0)?;
-            return Ok(dir.parent_id);
+            return Ok(Emptied::Above(dir.parent_id));
         }
+        let emptied = match implied::is_transient(&found.row) {
+            true => Emptied::Above(found.row.object_id),
+            false => Emptied::Listed(found.row.object_id),
+        };
         (found.row.implied, found.row.kept) = (true, false);
         apply.store(&found.slot, &found.row)?;
-        Ok(found.row.object_id)
+        Ok(emptied)
     }
+}
+
+/// The id of a directory that a deletion may have left without a purpose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Emptied {
+    /// The deleted key was the directory's own.
+    Listed(u64),
+    /// It was only there for the keys below it.
+    Above(u64),
 }
 
 /// Removes the directories `ids` and their ancestors while they are empty, transient and without settings. Goes up
 /// level by level, because each test for emptiness skips all entries that this command has removed there.
-pub(crate) fn prune(apply: &mut Apply<'_>, root: &DirRef, mut ids: BTreeSet<u64>) -> Result<()> {
+pub(crate) fn prune(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    emptied: BTreeSet<Emptied>,
+) -> Result<()> {
     let (volume, bucket) = (root.volume(), root.bucket());
     let dir = |parent_id| DirRef { parent_id, ..*root };
+    let (mut ids, mut listed) = (BTreeSet::new(), BTreeSet::new());
+    for it in emptied {
+        let (Emptied::Listed(id) | Emptied::Above(id)) = it;
+        ids.insert(id);
+        listed.extend((it == Emptied::Listed(id)).then_some(id));
+    }
     while !ids.is_empty() {
         for id in std::mem::take(&mut ids) {
             if id != root.parent_id
@@ -225,6 +248,11 @@ pub(crate) fn prune(apply: &mut Apply<'_>, root: &DirRef, mut ids: BTreeSet<u64>
                 && namespace::is_empty(apply, &dir(id))?
                 && !implied::has_settings(apply, &dir(id), &location)?
             {
+                if listed.contains(&id) {
+                    // It goes as a key, and so has an event.
+                    let row = namespace::directory(apply, &dir(id))?.row;
+                    implied::keep(apply, &dir(id), &row)?;
+                }
                 let above = dir(location.parent_id);
                 detach_directory(apply, &above, &location.name, ObjectId(id))?;
                 ids.insert(location.parent_id);

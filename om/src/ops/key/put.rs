@@ -1,5 +1,6 @@
 //! PutKey: creates and publishes a key in one command. In a filesystem bucket, a trailing slash creates a directory.
 
+use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{DirRef, InodeRow};
 use ozone_proto::om::{KeyArgs, PutKeyRequest, PutKeyResponse, Status};
 
@@ -19,7 +20,7 @@ use crate::state::apply::Apply;
 use crate::state::content::etag;
 use crate::state::limits;
 use crate::state::namespace::{self, bucket_layout, key_path, versions};
-use crate::state::{lifecycle, object_lock};
+use crate::state::{journal, lifecycle, object_lock};
 
 impl Operation for PutKeyRequest {
     type Reply = PutKeyResponse;
@@ -156,5 +157,12 @@ fn directory(args: &KeyArgs, root: &DirRef, apply: &mut Apply<'_>) -> Result<()>
         new_objects::check_tagging(apply, args)?;
     }
     created.row.tags = args.tags.clone();
-    apply.store(&created.slot, &created.row)
+    apply.store(&created.slot, &created.row)?;
+    // Its CREATE was that of an implied directory, which has no event.
+    journal::record_at(
+        apply,
+        JournalOperation::Write,
+        (&created.slot, None),
+        &created.row,
+    )
 }

@@ -315,11 +315,13 @@ pub(super) fn describe(
         operation: operation.into(),
         kind: kind.into(),
         object_id: row.object_id,
-        replaced_id: if operation == Write { row.object_id } else { 0 },
         is_implied: kind == JournalKind::Directory && implied::is_transient(row),
         is_delete_marker: row.is_delete_marker(),
         ..JournalEntry::default()
     };
+    if operation == Write {
+        (entry.replaced_id, entry.replaced_kind) = (entry.object_id, entry.kind);
+    }
     if row.object_version.is_some() {
         entry.version_id = row.version_id().to_string();
         entry.is_noncurrent =

@@ -155,7 +155,7 @@ impl Later {
         self.work += moved.len();
         for place in moved {
             self.places.insert([to, &place[from.len()..]].concat());
-            // An exchange has two entries, and the second must not take along what the first has brought.
+            // An exchange has two entries, and the second must not move the places of the first back.
             if !rename.is_exchange {
                 self.places.remove(&place);
             }
