@@ -45,7 +45,16 @@ pub(crate) fn skip_trailing_create(body: &mut Body) {
     }
 }
 
-/// Returns the users that a mount names as the writers of its data.
+/// Returns the user that a mount names as the writer of the data in a single request, or an empty text.
+pub(crate) fn writer(body: &Body) -> &str {
+    match body {
+        Body::Commit(request) => &request.writer,
+        Body::CopyRange(request) => &request.writer,
+        _ => "",
+    }
+}
+
+/// Like [`writer`], also for the parts of a batch.
 pub(crate) fn writers(body: &mut Body) -> Vec<&mut String> {
     match body {
         Body::Commit(request) => vec![&mut request.writer],

@@ -39,7 +39,7 @@ struct Lines {
 /// One operation.
 struct Action {
     op: String,
-    /// The user for whom a mount sends data, or an empty text.
+    /// The user that has written the data of a mount, or an empty text.
     writer: String,
     targets: Vec<Named>,
 }
@@ -60,11 +60,7 @@ impl Action {
     }
 
     fn of_request(body: &Body) -> Self {
-        let writer = match body {
-            Body::Commit(request) => request.writer.as_str(),
-            Body::CopyRange(request) => request.writer.as_str(),
-            _ => "",
-        };
+        let writer = special::writer(body);
         Self::new(op_name(body), writer, |visit| ops::targets(body, visit))
     }
 
