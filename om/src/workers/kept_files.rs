@@ -65,7 +65,7 @@ impl Worker for KeptFileCleanup {
         let spent = self.runner.leader.now().saturating_sub(began);
         if self.total.names > 0 && began >= self.step_due {
             let is_claimed = self.runner.leader.space_pressure.take_refusal();
-            // Without a command, nobody is writing.
+            // Without a command, no client is writing.
             if is_claimed || std::mem::replace(&mut self.measured, index) != index {
                 self.make_room(is_claimed, gate).await?;
             }

@@ -83,7 +83,8 @@ pub(crate) async fn truncate(request: &SetAttrRequest, steps: &mut Steps<'_>) ->
             fencing_token: request.fencing_token,
             ..Default::default()
         };
-        if !steps.run(Body::SetAttr(step)).await? || first == 0 {
+        let is_applied = steps.run(Body::SetAttr(step)).await?;
+        if !is_applied || first == 0 {
             return Ok(());
         }
     }

@@ -48,6 +48,8 @@ fn an_added_user_works_on_every_interface_until_it_is_disabled() {
     );
 
     let added = json(&secure, "user add sync");
+    let own: Value = serde_json::from_str(&secure.ok(ADMIN, "sh bucket info s3v/sync")).unwrap();
+    assert_eq!(own["undelete"]["retention"], "1d");
     assert_eq!(added["certificate"], "sync.pem");
     assert!(added["consoleKey"].is_object());
     let repeated = json(&secure, "user add sync");

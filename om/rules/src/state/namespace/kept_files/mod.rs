@@ -32,7 +32,7 @@ pub enum Removal {
     Replaced,
 }
 
-/// What one operation knows about the files that it keeps.
+/// The state of an operation that keeps files.
 #[derive(Debug, Default)]
 pub struct Keeping {
     is_suspended: bool,
@@ -42,7 +42,7 @@ pub struct Keeping {
     last_file: Option<(FileId, Vec<u64>)>,
 }
 
-/// What the entries of one directory have in common.
+/// The fields that the entries of one directory share.
 #[derive(Debug, Clone)]
 struct Origin {
     /// The path of a directory that the purge empties.
