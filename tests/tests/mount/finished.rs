@@ -111,7 +111,7 @@ fn a_file_is_announced_for_its_writer_beside_a_reader_and_after_a_chmod() {
         await_writes(&cluster, layout, &fields, &[first]);
         let _reader = File::open(&log).unwrap();
         let script = "echo more >>log; exec 3>own; chmod 0 own; echo text >&3";
-        let user = ["--reuid=nobody", "--regid=65534", "--clear-groups"];
+        let user = ["--reuid=daemon", "--regid=daemon", "--clear-groups"];
         run(
             &dir,
             "setpriv",
@@ -119,8 +119,8 @@ fn a_file_is_announced_for_its_writer_beside_a_reader_and_after_a_chmod() {
         );
         let expected = [
             first,
-            "log nobody 127.0.0.1 mount",
-            "own nobody 127.0.0.1 mount",
+            "log daemon 127.0.0.1 mount",
+            "own daemon 127.0.0.1 mount",
         ];
         await_writes(&cluster, layout, &fields, &expected);
     }
