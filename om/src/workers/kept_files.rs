@@ -43,6 +43,8 @@ pub(crate) struct KeptFileCleanup {
     /// The monotonic times of the next search without a command, and of the next step for space.
     expiry_due: Duration,
     step_due: Duration,
+    /// No search begins before this monotonic time.
+    rest_end: Duration,
     /// The buckets with kept files, and the sum of those.
     buckets: Vec<FileId>,
     total: Amount,
@@ -58,11 +60,15 @@ impl Worker for KeptFileCleanup {
         let leader = &self.runner.leader;
         let (began, index) = (leader.now(), leader.state.position().index);
         let mut has_worked = false;
-        if index != self.searched || began >= self.expiry_due {
+        if began >= self.rest_end && (index != self.searched || began >= self.expiry_due) {
             has_worked = self.search(gate).await?;
             self.searched = index;
+            // Only the search rests, because a writer at a full disk waits for the next step.
+            let spent = self.runner.leader.now().saturating_sub(began);
+            if !has_worked {
+                self.rest_end = began + (spent * REST).min(MAX_PAUSE);
+            }
         }
-        let spent = self.runner.leader.now().saturating_sub(began);
         if self.total.names > 0 && began >= self.step_due {
             let is_claimed = self.runner.leader.space_pressure.take_refusal();
             // Without a command, no client is writing.
@@ -72,7 +78,6 @@ impl Worker for KeptFileCleanup {
         }
         Ok(match has_worked {
             true => Next::Now,
-            false if spent * REST > INTERVAL => Next::After((spent * REST).min(MAX_PAUSE)),
             false => Next::Tick(INTERVAL),
         })
     }
@@ -86,6 +91,7 @@ impl KeptFileCleanup {
             measured: 0,
             expiry_due: Duration::ZERO,
             step_due: Duration::ZERO,
+            rest_end: Duration::ZERO,
             buckets: Vec::new(),
             total: Amount::default(),
         }

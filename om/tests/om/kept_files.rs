@@ -401,6 +401,43 @@ fn a_truncation_to_nothing_keeps_the_whole_content_once() {
 }
 
 #[test]
+fn a_map_that_is_too_long_to_keep_is_reported_and_ends_its_batch() {
+    let mut it = Rig::new(false);
+    let (file, session) = (
+        it.om.create(it.root, "image", InodeKind::File),
+        it.om.open_session(),
+    );
+    it.om.block(session, id(&file));
+    for page in 0..51 {
+        let at = |n: u64| (page * 1000 + n) << 14;
+        let extents = (0..1000).map(|n| extent(at(n), 1, id(&file), 0));
+        assert!(it.om.commit(&file, session, extents.collect()).success());
+    }
+    let step = crate::batch::part(batch_part::Change::SetAttr(SetAttrRequest {
+        r#ref: file.r#ref.clone(),
+        size: Some(1 << 40),
+        is_first_step: Some(true),
+        ..Default::default()
+    }));
+    let batch = BatchRequest {
+        parts: vec![step; 3],
+        ..Default::default()
+    };
+    let Reply::Batch(reply) = it.run_as(session, Body::Batch(batch)) else {
+        unreachable!()
+    };
+    assert_eq!(
+        Vec::from_iter(reply.outcomes.iter().map(|it| it.status)),
+        [Status::Ok as u32]
+    );
+    let reported = it.bucket().gave_way.unwrap();
+    assert_eq!(
+        (reported.count, reported.shortage()),
+        (1, Shortage::Extents)
+    );
+}
+
+#[test]
 fn a_mount_replaces_an_object_by_emptying_it_and_not_by_appending() {
     let mut it = Rig::new(true);
     it.put("log", 3);

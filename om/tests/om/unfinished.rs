@@ -230,3 +230,20 @@ fn another_client_finishes_a_file_with_each_append_and_truncation() {
     }));
     assert_eq!(it.writes(), ["log 0 ", "log 3 ", "log 1 "]);
 }
+
+#[test]
+fn a_write_is_announced_under_each_hard_link() {
+    let mut it = Mount::new(false, None);
+    let file = it.create("b");
+    for name in ["a", "c"] {
+        it.run(Body::Link(LinkRequest {
+            source: Some(file.clone()),
+            dir: Some(it.root),
+            name: name.into(),
+            ..Default::default()
+        }));
+    }
+    it.write(&file, 0);
+    it.finish(&file);
+    assert_eq!(it.writes(), ["b 3 ann", "a 3 ann", "c 3 ann"]);
+}

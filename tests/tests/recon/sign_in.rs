@@ -120,6 +120,10 @@ fn without_security_a_guest_only_reads_and_no_other_site_acts_for_a_user() {
     );
 }
 
+fn names(list: &serde_json::Value) -> Vec<&serde_json::Value> {
+    Vec::from_iter(list.as_array().unwrap().iter().map(|it| &it["name"]))
+}
+
 #[test]
 fn with_security_a_guest_sees_nothing_and_a_user_only_what_its_rights_allow() {
     let cluster = with_recon(1, &["ozone.security.enabled=true"]);
@@ -188,24 +192,8 @@ fn with_security_a_guest_sees_nothing_and_a_user_only_what_its_rights_allow() {
     }
     assert_eq!(fs::read(bucket.join("open/new")).unwrap(), b"text");
     let tiles = user.get("browse/sizes?path=/vol/bucket")["tiles"].clone();
-    assert_eq!(
-        tiles
-            .as_array()
-            .unwrap()
-            .iter()
-            .map(|tile| &tile["name"])
-            .collect::<Vec<_>>(),
-        ["open"]
-    );
-    assert_eq!(
-        user.get("people")["users"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .map(|it| &it["name"])
-            .collect::<Vec<_>>(),
-        [USER]
-    );
+    assert_eq!(names(&tiles), ["open"]);
+    assert_eq!(names(&user.get("people")["users"]), [USER]);
     for action in [
         json!({ "action": "delete", "path": "/vol/bucket/closed/file" }),
         json!({ "action": "setQuota", "path": "/vol/bucket", "names": 100 }),

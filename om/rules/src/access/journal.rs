@@ -175,8 +175,11 @@ pub struct Sight<'a, R> {
     anchor: Option<(u64, usize)>,
     directories: Directories<'a, R>,
     /// The results of listings, by their prefixes.
-    grounds: HashMap<(Vec<u8>, Chain, Option<&'static str>), Option<Ground>>,
+    grounds: HashMap<Listing, Option<Ground>>,
 }
+
+/// A prefix, its directories, and the action in policies.
+type Listing = (Vec<u8>, Chain, Option<&'static str>);
 
 impl<'a, R: Rows> Sight<'a, R> {
     /// Refuses a caller that may neither list the requested path, nor its directories that have gone.

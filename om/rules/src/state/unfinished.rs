@@ -21,6 +21,9 @@ use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
+/// Most hard links under which one change is announced. It bounds the cost of a small write.
+const MAX_LINKS: usize = 64;
+
 /// Whether the WRITE of the file `row` in the bucket of `dir` is still to come.
 pub fn is_unfinished(rows: &impl Rows, dir: &DirRef, row: &InodeRow) -> Result<bool> {
     let marks = UnfinishedKey::of_file(FileId::of(dir, row));
@@ -46,12 +49,10 @@ pub fn on_change(apply: &mut Apply<'_>, file: &InodeRef, writer: &str) -> Result
         return Ok(());
     };
     if command.session == 0 {
-        return match named(apply, file)? {
-            Some((dir, name, row)) => {
-                journal::record(apply, JournalOperation::Write, (&dir, &name), &row)
-            }
-            None => Ok(()),
-        };
+        let found = named(apply, file)?;
+        return for_each_name(apply, found, |apply, at, row| {
+            journal::record(apply, JournalOperation::Write, at, row)
+        });
     }
     let old = tables::UNFINISHED.get(apply, &key)?;
     if old.is_none() && !journal::is_recording(apply, &dir)? {
@@ -88,10 +89,31 @@ pub fn finish(apply: &mut Apply<'_>, session: u64, file: &InodeRef) -> Result<()
         None => published(apply, &mark)?,
         found => found,
     };
-    match found {
-        Some((dir, name, row)) => journal::record_finished(apply, (&dir, &name), &row, mark),
-        None => Ok(()),
+    for_each_name(apply, found, |apply, at, row| {
+        journal::record_finished(apply, at, row, mark.clone())
+    })
+}
+
+/// Visits the given name of a file, and then its other hard links, because S3 shows each as a key.
+fn for_each_name(
+    apply: &mut Apply<'_>,
+    found: Option<Named>,
+    visit: impl Fn(&mut Apply<'_>, (&DirRef, &[u8]), &InodeRow) -> Result<()>,
+) -> Result<()> {
+    let Some((dir, name, row)) = found else {
+        return Ok(());
+    };
+    visit(apply, (&dir, &name), &row)?;
+    if row.nlink > 1 {
+        let links = tables::LINK.scan_keys(apply, &FileId::of(&dir, &row).links(), MAX_LINKS)?;
+        apply.command.count_items_read(links.len());
+        for link in links {
+            if (link.directory, &link.name) != (dir.parent(), &name) {
+                visit(apply, (&dir.with_parent(link.directory), &link.name), &row)?;
+            }
+        }
     }
+    Ok(())
 }
 
 /// Like [`finish`], for the file that the caller has finished just before it takes `name` from it. Accepts the id 0.

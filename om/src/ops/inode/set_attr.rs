@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use ozone_model::acl::{self, Acl, Tag};
 use ozone_model::{ContentUsage, CopiedBits, NativeAcl, PosixAcl};
 use ozone_proto::namespace::{
-    InodeKind, InodeRef, InodeRow, OpenHolders, SetAttrRequest, SetAttrResponse, XAttr,
+    InodeKind, InodeRef, InodeRow, OpenHolders, SetAttrRequest, SetAttrResponse, Shortage, XAttr,
 };
 use ozone_proto::om::Status;
 use ozone_tables::{FileId, InodeKey};
@@ -253,9 +253,10 @@ fn keep_content(apply: &mut Apply<'_>, location: &InodeRef, found: &StoredInode)
     }
     let (object_id, work) = (apply.next_id()?, apply.command.work());
     let Some(copy) = unless_refused(draft::copy(apply, &dir, (&name, object_id), old))? else {
-        // The map is too long for one command.
+        // The map is too long for one command. The truncation needs the other budgets, but a batch ends with it.
         apply.command.take_back(work);
-        return Ok(());
+        apply.command.count_items_read(limits::MAX_ITEMS_READ);
+        return kept_files::surplus::record(apply, &dir, 1, Shortage::Extents);
     };
     let row = InodeRow {
         nlink: 0,

@@ -18,6 +18,9 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             Shortage::Space => {
                 "the disks of the cluster are nearly full: add disks to keep deleted files for longer"
             }
+            Shortage::Extents => {
+                "a file had too many extents to be kept at its truncation: replace such files by a rename"
+            }
             Shortage::Count | Shortage::None => {
                 "the bucket has reached the limit for the number of kept files"
             }

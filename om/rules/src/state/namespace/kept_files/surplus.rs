@@ -157,18 +157,23 @@ pub fn remove(apply: &mut Apply<'_>, request: &DropKeptFiles) -> Result<()> {
         keys.iter()
             .try_for_each(|key| super::purge(apply, &root, key))?;
         let count = before - kept::of_bucket(apply, id)?.names;
-        if count > 0
-            && request.shortage() != Shortage::None
-            && let Some(mut bucket) = namespace::bucket_by_id(apply, root.volume(), id)?
-        {
-            let earlier = recent(&bucket, apply.time_ms()).map_or(0, |it| it.count);
-            bucket.gave_way = Some(GaveWay {
-                count: earlier + count,
-                last_ms: apply.time_ms(),
-                shortage: request.shortage,
-            });
-            apply.put_bucket(&bucket);
+        if count > 0 && request.shortage() != Shortage::None {
+            record(apply, &root, count, request.shortage())?;
         }
+    }
+    Ok(())
+}
+
+/// Records for the doctor that the bucket of `dir` lacks `count` further files that it should have kept.
+pub fn record(apply: &mut Apply<'_>, dir: &DirRef, count: u64, shortage: Shortage) -> Result<()> {
+    if let Some(mut bucket) = namespace::bucket_by_id(apply, dir.volume(), dir.bucket())? {
+        let earlier = recent(&bucket, apply.time_ms()).map_or(0, |it| it.count);
+        bucket.gave_way = Some(GaveWay {
+            count: earlier + count,
+            last_ms: apply.time_ms(),
+            shortage: shortage.into(),
+        });
+        apply.put_bucket(&bucket);
     }
     Ok(())
 }
