@@ -366,8 +366,9 @@ impl Restore<'_> {
         if row.hsync_client != 0 && WriteLease::find(apply, FileId::of(dir, &row))?.is_none() {
             row.hsync_client = 0;
         }
-        // Snapshot diffs must tell it from the other files that its key has had.
-        if entry.is_replaced || self.to.is_some() {
+        // Snapshot diffs must tell it from the other files that its key has had. Nor can they follow it out of a
+        // recursively deleted directory.
+        if entry.is_replaced || self.to.is_some() || dir.parent_id != entry.parent_id {
             row.first_object_id = apply.next_id()?;
         }
         row.is_rewritten = false;
