@@ -235,9 +235,9 @@ pub const BUCKET_JOURNAL_HEAD: Table<JournalHeadKey, JournalHead> = Table::new(M
 /// The journals with entries, the earliest to be trimmed first.
 pub const BUCKET_JOURNAL_DUE: Table<JournalDueKey, ()> = Table::new(META.name);
 /// The names that deleted trees have had, for the readers of events.
-pub const PURGED_NAME: Table<PurgedNameKey, JournalEntry> = Table::new(META.name);
-/// The highest index among the expired rows of [`PURGED_NAME`].
-pub const FORGOTTEN_NAMES: Table<ForgottenNamesKey, Counter> = Table::new(META.name);
+pub const PURGED_NAME: Table<PurgedNameKey, JournalEntry> = Table::queue(PACKING_QUEUE.name());
+/// The same names, the oldest first.
+pub const PURGED_NAME_ORDER: Table<PurgedNameOrderKey, ()> = Table::queue(PACKING_QUEUE.name());
 
 /// Keys that are not committed yet.
 pub const OPEN_KEY: Table<OpenKey, OpenKeyRow> = Table::new("openKeyTable");

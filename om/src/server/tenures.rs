@@ -34,7 +34,6 @@ use crate::workers::lifecycle::LifecycleWorker;
 use crate::workers::missing_copies::MissingCopySearch;
 use crate::workers::moves::follower::MoveFollower;
 use crate::workers::prefix_index::PrefixIndexer;
-use crate::workers::purged_names::PurgedNames;
 use crate::workers::recount::Recount;
 use crate::workers::restore::Restorer;
 use crate::workers::s3_secrets::EncryptSecrets;
@@ -197,9 +196,6 @@ impl Tenures {
             runner: runner.clone(),
             interval: duration("ozone.om.open.key.cleanup.service.interval")?,
             age: duration("ozone.om.open.key.expire.threshold")?,
-        });
-        workers.spawn(PurgedNames {
-            runner: runner.clone(),
         });
         workers.spawn(UnfinishedFiles::new(runner.clone()));
         workers.spawn(UploadCleanup {

@@ -20,7 +20,6 @@ pub(crate) mod moves;
 mod open_keys;
 mod own_block;
 pub(crate) mod prefix_index;
-pub(crate) mod purged_names;
 pub(crate) mod recount;
 pub(crate) mod restore;
 mod retained_sessions;

@@ -18,7 +18,23 @@ binary_keys! {
     struct JournalDueKey tag(b"#BUCKETJOURNALDUE/") { due_ms: u64, bucket: BucketId }
 
     /// A name that the command `index` has removed from a deleted directory.
-    struct PurgedNameKey tag(b"#PURGEDNAME/") { bucket: BucketId, directory: ObjectId, name: SortedName, index: u64 }
+    struct PurgedNameKey tag(&2980u64.to_be_bytes()) { bucket: BucketId, directory: ObjectId, name: SortedName, index: u64 }
+
+    /// The same name, in the order of the commands.
+    struct PurgedNameOrderKey tag(&2981u64.to_be_bytes()) { bucket: BucketId, index: u64, directory: ObjectId, name: Vec<u8> }
+}
+
+impl PurgedNameOrderKey {
+    /// Selects the names of a bucket from the command `index` on. No name is empty.
+    pub fn since(bucket: BucketId, index: u64) -> Keys<Self> {
+        select(bucket).after(&Self::new(bucket, index, ObjectId(0), Vec::new()))
+    }
+
+    /// Returns the key of the name's row.
+    pub fn by_name(&self) -> PurgedNameKey {
+        let name = SortedName(self.name.clone());
+        PurgedNameKey::new(self.bucket, self.directory, name, self.index)
+    }
 }
 
 impl PurgedNameKey {

@@ -303,7 +303,6 @@ single_keys! {
     ClockKey = "#CLOCK";
     BackfillKey = "#BACKFILL";
     JournalKey = "#JOURNAL";
-    ForgottenNamesKey = "#FORGOTTENNAMES";
     EpochKey = "#EPOCH";
     TenuresKey = "#TENURES";
     PositionKey = "#TRANSACTIONINFO";

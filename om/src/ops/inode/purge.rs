@@ -75,7 +75,6 @@ pub fn apply(request: &PurgeRequest, apply: &mut Apply<'_>) -> Result<PurgeRespo
     for key in decoded(&request.uploads) {
         multipart::expire(&key, apply)?;
     }
-    purged::forget(apply, decoded(&request.purged_names))?;
     for it in &request.journals {
         journal::trim(apply, BucketId(it.bucket_id), it.cutoff_ms, &mut left)?;
     }

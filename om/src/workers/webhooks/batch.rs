@@ -16,7 +16,7 @@ use crate::state::principal::Principal;
 use crate::state::{namespace, webhooks};
 use crate::store::rows::Rows;
 
-/// Maximum number of entries in a batch. Each has at most two events.
+/// Maximum number of entries in a batch, except in a tree. Each has at most two events.
 const MAX_ENTRIES: u32 = 256;
 /// The name of the event that announces lost events.
 const GAP: &str = "Journal:Gap";
@@ -96,7 +96,8 @@ impl Selection {
     ) -> Result<Batch> {
         let request = ReadJournalRequest {
             after: place.tree.is_none().then_some(place.position),
-            limit: MAX_ENTRIES,
+            // Each page of a tree reads the later entries again, so it is as large as the OM allows.
+            limit: if place.tree.is_some() { 0 } else { MAX_ENTRIES },
             tree: place.tree.as_ref().and_then(|(entry, _)| entry.position),
             after_key: place
                 .tree

@@ -6,7 +6,7 @@ use ozone_raft::{ApplyBatch, StateMachine};
 
 use super::*;
 
-const SMALLEST: Journal = Journal {
+pub(super) const SMALLEST: Journal = Journal {
     max_age_ms: 0,
     max_bytes: 64 << 10,
     is_off: false,
@@ -43,7 +43,7 @@ fn write_many(om: &mut Om, (root, session): (DirRef, u64), count: usize) {
 }
 
 /// Does the work of the leader at the time of the next command. Returns the number of its commands.
-fn trim(om: &mut Om) -> usize {
+pub(super) fn trim(om: &mut Om) -> usize {
     for commands in 0..100 {
         let now_ms = (om.log.len() as i64 + 1) * 1000;
         let store = om.state.store().unwrap();

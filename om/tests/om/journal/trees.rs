@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ozone_kv::Keys;
 use ozone_model::events::{self, Dialect, EventName};
 use ozone_om::{access, tables};
 use ozone_proto::journal::{
@@ -10,12 +9,14 @@ use ozone_proto::journal::{
 };
 use ozone_proto::namespace::{DirRef, InodeKind, PurgeRequest, RenameRequest};
 use ozone_proto::om::om_request::Body;
-use ozone_proto::om::{DeleteKeyRequest, KeyArgs, Status};
+use ozone_proto::om::{DeleteBucketRequest, DeleteKeyRequest, KeyArgs, Status};
+use ozone_proto::settings::Journal;
 use ozone_tables::ChildKey;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
+use super::bounds::{SMALLEST, trim};
 use crate::objects::{self, args};
 use crate::support::{Om, rename, unlink};
 
@@ -203,34 +204,113 @@ fn a_tree_has_the_content_of_its_files_and_only_the_keys_of_the_prefix() {
     assert_eq!(created, [("out/x/1".into(), 7), ("out/x/22".into(), 8)]);
 }
 
-#[test]
-fn a_reader_has_a_gap_once_the_names_of_a_deleted_tree_have_expired() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut om = Om::open(dir.path());
-    om.bucket();
-    objects::put(&mut om, "old/file");
-    assert_eq!(remove_tree(&mut om, "old"), Status::Ok);
-    let deleted = journal(&om).pop().unwrap().position;
-    om.purge();
-    let (entries, has_gap) = tree(&om, deleted, "", 0);
-    assert_eq!(
-        (paths(&entries), has_gap),
-        (vec!["old/file".to_owned()], false)
-    );
+/// Deletes and purges a new directory with `count` files. Returns the position of its entry.
+fn purged_tree(om: &mut Om, name: &str, count: usize) -> Option<JournalPosition> {
+    for number in 0..count {
+        objects::put(om, &format!("{name}/{number:0>200}"));
+    }
+    assert_eq!(remove_tree(om, name), Status::Ok);
+    let deleted = super::page(om, None).entries.pop().unwrap().position;
+    while !om.keys(tables::DELETED_DIRECTORY).is_empty() {
+        om.purge();
+    }
+    deleted
+}
 
-    om.call(Body::Purge(PurgeRequest {
-        purged_names: om.keys(tables::PURGED_NAME),
-        ..Default::default()
-    }));
-    assert!(
-        !tables::PURGED_NAME
-            .any(&om.state.store().unwrap(), &Keys::all())
-            .unwrap()
-    );
-    assert_eq!(tree(&om, deleted, "", 0), (Vec::new(), true));
+/// Returns the number of names in a tree, and whether it has a gap.
+fn count(om: &Om, position: Option<JournalPosition>) -> (usize, bool) {
+    let (entries, has_gap) = tree(om, position, "", 0);
+    (entries.len(), has_gap)
+}
+
+fn remembered(om: &Om) -> usize {
+    let names = om.keys(tables::PURGED_NAME).len();
+    assert_eq!(om.keys(tables::PURGED_NAME_ORDER).len(), names);
+    names
+}
+
+#[test]
+fn the_oldest_names_give_way_at_the_size_of_the_journal_and_only_their_readers_have_a_gap() {
+    let (_dir, mut om) = super::new_om();
+    om.bucket();
+    super::configure(&mut om, "bucket", SMALLEST);
+    let large = purged_tree(&mut om, "large", 200);
+    let kept = remembered(&om);
+    // Each name is in two keys.
+    assert!((100..(64 << 10) / 400).contains(&kept), "{kept}");
+    assert_eq!(count(&om, large), (kept, true));
+    let small = purged_tree(&mut om, "small", 20);
+    assert_eq!(count(&om, small), (20, false));
+    assert!(remembered(&om) < kept + 20);
+}
+
+#[test]
+fn names_go_at_the_age_of_the_journal() {
+    let (_dir, mut om) = super::new_om();
+    om.bucket();
+    let setting = Journal {
+        max_age_ms: 20_000,
+        ..SMALLEST
+    };
+    super::configure(&mut om, "bucket", setting);
+    purged_tree(&mut om, "old", 1);
+    trim(&mut om);
+    assert_eq!(remembered(&om), 1);
+    // Each command takes a second.
+    (0..20).for_each(|_| _ = om.open_session());
+    trim(&mut om);
+    assert_eq!(remembered(&om), 0);
+    assert!(om.keys(tables::BUCKET_JOURNAL_DUE).is_empty());
+}
+
+#[test]
+fn names_are_due_after_a_day_in_a_journal_that_lasts_longer() {
+    let (_dir, mut om) = super::new_om();
+    om.bucket();
+    purged_tree(&mut om, "old", 1);
+    let store = om.state.store().unwrap();
+    let due = |hours: u64| ozone_om::state::journal::due(&*store, hours * 3_600_000, 10).unwrap();
+    assert!(due(23).is_empty());
+    let found = due(25)[0];
+    let end_ms = found.oldest_ms.unwrap() + found.max_age.as_millis() as i64;
+    assert_eq!(end_ms / 3_600_000, 24);
+}
+
+#[test]
+fn names_go_when_the_journal_is_turned_off_even_briefly() {
+    let (_dir, mut om) = super::new_om();
+    om.bucket();
+    let deleted = purged_tree(&mut om, "old", 3);
+    assert_eq!(count(&om, deleted), (3, false));
+    for is_off in [true, false] {
+        super::configure(&mut om, "bucket", Journal { is_off, ..SMALLEST });
+    }
+    trim(&mut om);
+    assert_eq!((remembered(&om), count(&om, deleted)), (0, (0, true)));
+}
+
+#[test]
+fn names_go_with_their_bucket() {
+    let (_dir, mut om) = super::new_om();
+    om.bucket();
+    purged_tree(&mut om, "old", 3);
+    assert_eq!(remembered(&om), 3);
+    let request = DeleteBucketRequest {
+        volume_name: "vol".into(),
+        bucket_name: "bucket".into(),
+    };
+    assert!(om.call(Body::DeleteBucketRequest(request)).success());
+    assert_eq!(remembered(&om), 0);
+    assert!(om.keys(tables::BUCKET_JOURNAL_HEAD).is_empty());
+}
+
+#[test]
+fn a_position_without_an_entry_is_a_gap() {
+    let (_dir, mut om) = super::new_om();
+    om.bucket();
     let unknown = JournalPosition {
         index: 1,
         ordinal: 9,
     };
-    assert_eq!(tree(&om, Some(unknown), "", 0), (Vec::new(), true));
+    assert_eq!(count(&om, Some(unknown)), (0, true));
 }

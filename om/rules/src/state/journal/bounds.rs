@@ -79,6 +79,7 @@ pub fn forget(apply: &mut Apply<'_>, bucket: BucketId) -> Result<()> {
         (head.row.is_deleted, head.row.max_bytes) = (true, 0);
         head.sweep(apply, MAX_FORGOTTEN, |_| true)?;
         former::sweep(apply, &mut head, MAX_FORGOTTEN)?;
+        head.sweep_names(apply, MAX_FORGOTTEN, |_| true)?;
         head.store(apply);
     }
     Ok(())
@@ -89,7 +90,7 @@ pub fn forget(apply: &mut Apply<'_>, bucket: BucketId) -> Result<()> {
 pub struct Due {
     pub bucket: BucketId,
     pub max_age: Duration,
-    /// The time of its oldest entry, or `None` if rows must go regardless of their age.
+    /// The time from which that age counts for its next row, or `None` if rows must go regardless of their age.
     pub oldest_ms: Option<i64>,
 }
 
@@ -98,13 +99,10 @@ pub fn due(rows: &impl Rows, now_ms: u64, limit: usize) -> Result<Vec<Due>> {
     let mut found = Vec::new();
     let queue = tables::BUCKET_JOURNAL_DUE.scan_keys(rows, &Keys::all(), limit)?;
     for key in queue.into_iter().take_while(|key| key.due_ms <= now_ms) {
-        found.extend(Head::find(rows, key.bucket)?.map(|head| {
-            Due {
-                bucket: key.bucket,
-                max_age: Duration::from_millis(head.row.max_age_ms),
-                oldest_ms: (!head.has_surplus() && !head.has_surplus_directories())
-                    .then_some(head.row.oldest_ms),
-            }
+        found.extend(Head::find(rows, key.bucket)?.map(|head| Due {
+            bucket: key.bucket,
+            max_age: Duration::from_millis(head.row.max_age_ms),
+            oldest_ms: head.oldest_ms().filter(|_| !head.is_overdue()),
         }));
     }
     Ok(found)
@@ -134,6 +132,9 @@ pub fn trim(
                 removed => *left -= removed,
             }
         }
+        *left -= head.sweep_names(apply, *left, |head| {
+            head.has_surplus_names() || head.oldest_name_ms().is_some_and(|it| it <= cutoff_ms)
+        })?;
         head.store(apply);
     }
     Ok(())

@@ -14,9 +14,9 @@ use crate::tables;
 /// Bytes of an entry's key.
 const KEY_BYTES: u64 = 28;
 /// An append to a full journal frees so many further bytes, so that few appends need a scan.
-const SLACK_BYTES: u64 = 4 << 10;
+pub(super) const SLACK_BYTES: u64 = 4 << 10;
 /// Rows read at a time.
-const PAGE: usize = 64;
+pub(super) const PAGE: usize = 64;
 
 pub(super) struct Head {
     pub bucket: BucketId,
@@ -130,13 +130,25 @@ impl Head {
         self.row.bytes > self.row.max_bytes || self.row.swept < self.row.lost
     }
 
+    /// Whether entries, former directories or names must go regardless of their age.
+    pub(super) fn is_overdue(&self) -> bool {
+        (self.row.bytes > 0 && self.has_surplus())
+            || self.has_surplus_directories()
+            || self.has_surplus_names()
+    }
+
+    /// Returns the time from which the journal's age counts for the next row to go.
+    pub(super) fn oldest_ms(&self) -> Option<i64> {
+        let entry = (self.row.bytes > 0).then_some(self.row.oldest_ms);
+        entry.into_iter().chain(self.oldest_name_ms()).min()
+    }
+
     /// Stores the state, and queues the journal for its next trimming.
     pub(super) fn store(mut self, apply: &mut Apply<'_>) {
-        let due_ms = (self.row.bytes > 0).then(|| match self.has_surplus() {
-            true => 0,
-            false => (self.row.oldest_ms.cast_unsigned()).saturating_add(self.row.max_age_ms),
-        });
-        let due_ms = self.has_surplus_directories().then_some(0).or(due_ms);
+        let due_ms = match self.is_overdue() {
+            true => Some(0),
+            false => (self.oldest_ms()).map(|it| self.row.max_age_ms.saturating_add_signed(it)),
+        };
         let queued = |due_ms| JournalDueKey::new(due_ms, self.bucket);
         let (old, new) = (self.row.due_ms.map(queued), due_ms.map(queued));
         apply.move_entry(tables::BUCKET_JOURNAL_DUE, old, new);

@@ -70,14 +70,20 @@ impl<'a, R: Rows> Tree<'a, R> {
             return Ok(None);
         };
         change.position = Some(position);
+        let (mut later, mut has_gap) = (Later::default(), false);
+        if change.is_tree {
+            later = Later::read(rows, bucket, &change)?;
+            has_gap =
+                !later.is_complete || purged::has_forgotten(rows, bucket.id(), position.index)?;
+        }
         let source = Source {
             rows,
             root: namespace::bucket_root(bucket),
-            later: Later::read(rows, bucket, &change)?,
+            later,
             change,
         };
         Ok(Some(Self {
-            has_gap: !source.later.is_complete || purged::has_forgotten(rows, position.index)?,
+            has_gap,
             levels: source.resume(after)?,
             source,
         }))
