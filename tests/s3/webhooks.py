@@ -332,7 +332,6 @@ def gap():
     events = receiver.events()
     assert events[0] == ("Journal:Gap", "in/") and (PUT, keys[-1]) in events and (PUT, keys[0]) not in events, events[0]
     assert receiver.report()["gaps"] >= 1
-    holds(lambda: any("gap" in it for it in findings()))
     receiver.bodies = []
     put("in/later")
     receiver.gets((PUT, "in/later"))

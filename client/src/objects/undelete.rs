@@ -9,7 +9,7 @@ use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::undelete::{
     DeletedEntry, DeletedName, ListDeletedRequest, ListDeletedResponse, Progress,
-    PurgeDeletedRequest, UndeleteRequest,
+    PurgeDeletedRequest, SkippedName, UndeleteRequest,
 };
 
 use super::{KeyName, Objects, call};
@@ -27,7 +27,7 @@ const PAUSE_MS: i64 = 60_000;
 pub struct DeletedFilter {
     /// Only the entries from this time on, in ms since the epoch.
     pub since_ms: Option<i64>,
-    /// This entry of the path itself. For a directory, also the entries below it that are no newer.
+    /// This entry of the path itself. For a directory, also the entries below it since the previous deletion of that path.
     pub id: Option<u64>,
 }
 
@@ -47,8 +47,12 @@ impl DeletedFilter {
             let named = entries.iter().find(|it| it.id == id && is_at(it, path));
             let end_ms =
                 named.map(|it| (it.deleted_ms, it.is_directory || it.path.ends_with(b"/")));
+            let earlier = entries.iter().filter(|it| it.id < id && is_at(it, path));
+            let start_ms = earlier.map(|it| it.deleted_ms).max().unwrap_or(i64::MIN);
             entries.retain(|it| match end_ms {
-                Some((end_ms, true)) if !is_at(it, path) => it.deleted_ms <= end_ms,
+                Some((end_ms, true)) if !is_at(it, path) => {
+                    start_ms < it.deleted_ms && it.deleted_ms <= end_ms
+                }
                 found => found.is_some() && it.id == id,
             });
         }
@@ -70,9 +74,10 @@ impl DeletedFilter {
         let start_ms = self.since_ms.unwrap_or_else(|| start_of_latest(&entries));
         entries.retain(|it| has_new_path || !it.is_back);
         let all = entries.len();
+        let id_if_chosen = |it: &DeletedEntry| (it.deleted_ms >= start_ms).then_some(it.id);
+        let ids = HashMap::from_iter(entries.iter().map(|it| (it.path.clone(), id_if_chosen(it))));
         entries.retain(|it| it.deleted_ms >= start_ms);
-        let times = HashMap::from_iter(entries.iter().map(|it| (it.path.clone(), it.deleted_ms)));
-        entries.retain(|it| is_at(it, path) || !is_spent_log(it, &times));
+        entries.retain(|it| is_at(it, path) || !is_spent_log(it, &ids));
         UndeleteChoice {
             older: all - entries.len(),
             entries,
@@ -85,17 +90,24 @@ fn is_at(entry: &DeletedEntry, path: &str) -> bool {
     name == path.trim_matches('/').as_bytes() || entry.path == path.as_bytes()
 }
 
+/// Returns the path of the database, if the entry has the name of a log of SQLite.
+fn database_of(entry: &DeletedEntry) -> Option<&[u8]> {
+    let path = &entry.path;
+    let database = path
+        .strip_suffix(b"-journal")
+        .or(path.strip_suffix(b"-wal"));
+    database.filter(|it| !entry.is_directory && !it.is_empty() && !it.ends_with(b"/"))
+}
+
 /// Whether SQLite itself has removed the file. It commits by that, and would undo the commit if the file came back.
-/// `chosen` has the times of the other deletions.
-fn is_spent_log(entry: &DeletedEntry, chosen: &HashMap<Bytes, i64>) -> bool {
-    let database = |suffix: &[u8]| entry.path.strip_suffix(suffix).map(|it| chosen.get(it));
-    let is_spent = match (database(b"-journal"), database(b"-wal")) {
-        (Some(database_ms), _) => database_ms.is_none_or(|it| entry.deleted_ms < *it),
+/// `ids` has the listed paths, and the ids of the chosen ones. Two deletions can have one time, but their ids are in order.
+fn is_spent_log(entry: &DeletedEntry, ids: &HashMap<Bytes, Option<u64>>) -> bool {
+    match database_of(entry).and_then(|it| ids.get(it)) {
         // The last log of a closed database repeats only pages that it has.
-        (_, Some(database_ms)) => database_ms.is_none(),
-        (None, None) => false,
-    };
-    is_spent && !entry.is_directory
+        Some(Some(database)) => entry.path.ends_with(b"-journal") && entry.id < *database,
+        Some(None) => true,
+        None => false,
+    }
 }
 
 fn start_of_latest(entries: &[DeletedEntry]) -> i64 {
@@ -151,10 +163,26 @@ impl Objects {
         &self,
         name: KeyName<'_>,
         to: &str,
-        mut entries: &[DeletedEntry],
+        entries: &[DeletedEntry],
         mut report: impl FnMut(Progress) + Send,
     ) -> Result<()> {
-        let mut quota_of = 0;
+        let mut safe = Vec::with_capacity(entries.len());
+        for entry in entries {
+            if !self.is_log_of_live_file(name, to, entry).await {
+                safe.push(entry.clone());
+                continue;
+            }
+            let skipped = SkippedName {
+                path: entry.path.clone(),
+                reason: "it may be a log that would damage the database beside it: to restore it, name its path".into(),
+            };
+            report(Progress {
+                handled: 1,
+                changed: 0,
+                skipped: vec![skipped],
+            });
+        }
+        let (mut entries, mut quota_of) = (&safe[..], 0);
         while !entries.is_empty() {
             let request = UndeleteRequest {
                 volume: name.volume.to_owned(),
@@ -171,6 +199,26 @@ impl Objects {
             report(progress);
         }
         Ok(())
+    }
+
+    /// Whether `entry` is named like a log of SQLite whose database may exist, at its old or its new path.
+    async fn is_log_of_live_file(&self, name: KeyName<'_>, to: &str, entry: &DeletedEntry) -> bool {
+        let Some(database) = database_of(entry).filter(|_| !is_at(entry, name.key)) else {
+            return false;
+        };
+        let old = String::from_utf8_lossy(database);
+        let below = old.strip_prefix(name.key.trim_matches('/')).unwrap_or(&old);
+        let new = format!("{}/{}", to.trim_matches('/'), below.trim_start_matches('/'));
+        for key in [Some(&*old), (!to.is_empty()).then_some(&*new)]
+            .into_iter()
+            .flatten()
+        {
+            let found = self.key_info(KeyName { key, ..name }).await;
+            if !found.is_err_and(|it| it.is_not_found()) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Removes `entries` from the listing of `name` for good. Reports each command.
@@ -289,23 +337,36 @@ mod tests {
 
     #[test]
     fn a_log_of_sqlite_comes_back_only_if_it_went_with_its_database() {
-        let entries = listing(&[
+        let mut entries = listing(&[
             ("a.db", 10, ""),
             ("a.db-journal", 9, ""),
             ("b.db", 11, ""),
             ("b.db-journal", 12, ""),
             ("c.db", 14, ""),
             ("c.db-wal", 13, ""),
-            ("live.db-journal", 15, ""),
-            ("live.db-wal", 16, ""),
+            ("travel-journal", 15, ""),
         ]);
         let all = DeletedFilter::default();
-        let named = all.choose("live.db-wal", entries[7..].to_vec(), false);
-        assert_eq!(ids(named), (vec![16], 0));
+        entries.iter_mut().for_each(|it| it.deleted_ms = 0);
+        let named = all.choose("a.db-journal", entries[1..2].to_vec(), false);
+        assert_eq!(ids(named), (vec![9], 0));
         assert_eq!(
             ids(all.choose("", entries, false)),
-            (vec![10, 11, 12, 14, 13], 3)
+            (vec![10, 11, 12, 14, 13, 15], 1)
         );
+    }
+
+    #[test]
+    fn the_id_of_a_directory_selects_nothing_of_its_earlier_deletion() {
+        let mut entries = listing(&[
+            ("w", 20, "d"),
+            ("w", 11, "d"),
+            ("w/new", 19, ""),
+            ("w/old", 10, ""),
+        ]);
+        let (id, since_ms) = (Some(20), None);
+        DeletedFilter { since_ms, id }.apply("w", &mut entries);
+        assert_eq!(Vec::from_iter(entries.iter().map(|it| it.id)), [20, 19]);
     }
 
     #[test]

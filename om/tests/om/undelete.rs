@@ -613,3 +613,17 @@ fn a_listing_has_pages_and_names_the_remedy_for_a_bucket_that_keeps_nothing() {
     let refusal = list(&request, None, &*om.state.store().unwrap()).unwrap_err();
     assert!(refusal.message().contains("--undelete 1d"), "{refusal}");
 }
+
+#[test]
+fn a_user_that_takes_the_name_of_a_private_directory_gets_none_of_its_files() {
+    for is_object_store in [false, true] {
+        let mut it = Rig::new(is_object_store);
+        it.make(ANN, "q/", 0o700);
+        it.make(ANN, "q/f", 0o644);
+        it.delete("q/f");
+        it.delete("q/");
+        it.make(BOB, "q/", 0o777);
+        assert_eq!(it.undelete(ANN, "q/f", ""), (0, 1));
+        assert_eq!(it.undelete(ANN, "q/f", "f"), (1, 0));
+    }
+}

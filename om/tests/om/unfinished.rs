@@ -128,6 +128,9 @@ fn a_synced_file_is_announced_once_at_its_finish_and_stays_as_it_is() {
         it.finish(&file);
         it.finish(&file);
         assert_eq!(it.writes(), ["log 6 ann"]);
+        if it.root.is_object_store() {
+            assert_eq!(it.entries(JournalOperation::Create)[0].user, "ann");
+        }
         assert_eq!(
             (it.row(&file), it.om.keys(tables::UNFINISHED).len()),
             (before, 0)

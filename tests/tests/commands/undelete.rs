@@ -5,6 +5,7 @@ use std::io::Write;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
 
+use ozone_tests::content::write_durably;
 use ozone_tests::s3::S3;
 use ozone_tests::shell::run;
 use ozone_tests::{Cluster, ClusterOptions};
@@ -157,11 +158,15 @@ fn older_contents_are_listed_restored_beside_the_file_and_purged() {
         undelete(&cluster, "/s3v/work/logs");
         log.write_all(b"after").unwrap();
         assert_eq!(fs::metadata(dir.join("logs/log")).unwrap().nlink(), 1);
+        log.sync_all().unwrap();
         drop(log);
-        assert_eq!(
-            fs::read(dir.join("logs/log")).unwrap(),
-            b"before while deleted after"
-        );
+        let content = fs::read(dir.join("logs/log")).unwrap();
+        assert_eq!(s3.call("GET", "/work/logs/log", b"").body, content);
+        match layout {
+            "fso" => assert_eq!(content, b"before while deleted after"),
+            // A copy has come back.
+            _ => assert!(content.starts_with(b"before ") && !content.ends_with(b"after")),
+        }
         fs::write(dir.join("logs/next"), "new").unwrap();
         cluster.succeed(&["admin", "fsck", "--deep", "/s3v/work"]);
     }
@@ -184,4 +189,17 @@ fn a_directory_comes_back_with_its_quota_and_errors_name_their_remedies() {
 
     cluster.sh("bucket create s3v/plain");
     assert!(refusal(&cluster, "/s3v/plain/f").contains("bucket update s3v/plain --undelete 1d"));
+}
+
+#[test]
+fn a_tree_gets_no_log_of_a_database_that_exists() {
+    let (cluster, dir) = start("fso");
+    fs::create_dir(dir.join("d")).unwrap();
+    for name in ["d/a.db", "d/a.db-journal", "d/travel-journal"] {
+        write_durably(&dir.join(name), b"old").unwrap();
+        fs::remove_file(dir.join(name)).unwrap();
+    }
+    fs::write(dir.join("d/a.db"), "new").unwrap();
+    assert!(refusal(&cluster, "/s3v/work/d").contains("damage the database"));
+    assert!(!dir.join("d/a.db-journal").exists() && dir.join("d/travel-journal").exists());
 }

@@ -134,6 +134,8 @@ fn every_rule_has_a_test_that_waits_for_its_finding() {
     files.push(tests.join("tests/servers/garbage/command.rs"));
     files.push(tests.join("tests/servers/upgrade.rs"));
     files.push(tests.join("tests/s3/object_store/abandoned.rs"));
+    files.push(tests.join("tests/s3/webhooks.rs"));
+    files.push(tests.join("tests/mount/kept_files.rs"));
     files.extend(find(&tests.join("tests/servers/installation"), &|_| true));
     let mut code: String = files
         .iter()

@@ -8,7 +8,7 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 
 /// Runs a step. The script asks for a kill of the leading OM by the file `kill`, which then goes.
-fn run(mut cluster: Daemons, step: &str) {
+fn run(mut cluster: Daemons, step: &str) -> Daemons {
     let gateway = Gateway::start(&cluster, "root");
     let paths = [
         binary(),
@@ -37,6 +37,7 @@ fn run(mut cluster: Daemons, step: &str) {
                 .ok_or_else(|| "the script runs".to_owned())
         });
     });
+    cluster
 }
 
 fn start(oms: usize) -> Daemons {
@@ -67,7 +68,10 @@ fn delivery_to_a_failing_receiver_is_repeated_and_delays_no_other() {
 
 #[test]
 fn delivery_that_falls_behind_the_journal_announces_its_gap() {
-    run(start(1), "gap");
+    let cluster = run(start(1), "gap");
+    cluster
+        .doctor()
+        .finds("webhook_behind", &["the webhook hook has had"]);
 }
 
 #[test]

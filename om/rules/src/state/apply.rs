@@ -167,7 +167,7 @@ impl CommandContext {
             is_mirror: false,
             reachable_dirs: HashSet::new(),
             paths: namespace::paths::Cache::default(),
-            job_user: None,
+            acting_user: None,
             removal_index: self.index,
             changes: Vec::new(),
             changed: Vec::new(),
@@ -203,8 +203,8 @@ pub struct Apply<'a> {
     /// Log index at which removed inodes left the tree; later snapshots do not contain them. This is the command's own
     /// index, except while it purges a directory that was deleted earlier.
     pub removal_index: u64,
-    /// The user that has started the job which this operation advances. The journal names it in place of the caller.
-    pub job_user: Option<String>,
+    /// The user that has started the job or written the draft of this operation. History names it in place of the caller.
+    pub acting_user: Option<String>,
     /// Invalidations for the caches of sessions.
     pub changes: Vec<Change>,
     /// Entries for the snapshot change log.
@@ -252,6 +252,13 @@ impl Apply<'_> {
     /// Returns the log time in ms since the epoch. The OM's own deadlines count from it.
     pub fn time_ms(&self) -> i64 {
         self.command.time_ms()
+    }
+
+    /// Returns the user to which history attributes the operation.
+    pub fn user(&self) -> &str {
+        self.acting_user
+            .as_ref()
+            .unwrap_or(&self.command.caller.user)
     }
 
     /// Returns whether this is a trial apply. A trial reads the database while commands change it, so invariants

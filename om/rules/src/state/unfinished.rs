@@ -41,6 +41,14 @@ fn key_of(apply: &Apply<'_>, file: &InodeRef, session: u64) -> Option<Unfinished
     ))
 }
 
+/// Returns the user whose changes of `file` the caller's session has not finished.
+pub fn writer(apply: &Apply<'_>, file: &InodeRef) -> Result<Option<String>> {
+    let Some(key) = key_of(apply, file, apply.command.session) else {
+        return Ok(None);
+    };
+    Ok(tables::UNFINISHED.get(apply, &key)?.map(|it| it.user))
+}
+
 /// Follows the creation of a regular file, or a change of its content. Any other client than a mount has finished it with that.
 /// `writer` is the user that the request names for its data, or an empty text.
 pub fn on_change(apply: &mut Apply<'_>, file: &InodeRef, writer: &str) -> Result<()> {

@@ -75,6 +75,8 @@ impl WriteOperation for PublishRequest {
             && !(self.is_reader && drafts::is_abandoned(apply, root, &row)?)
         {
             let md5 = Some(&*self.md5).filter(|it| !it.is_empty() && self.md5_length == row.size);
+            // A mount publishes in its own name.
+            apply.acting_user = unfinished::writer(apply, location)?;
             publish(apply, root, &mut row, md5, self.holders.as_ref())?;
             // An fsync publishes too, so only the writer's close announces the object.
             if !self.is_reader {

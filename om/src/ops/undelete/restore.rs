@@ -261,6 +261,10 @@ impl Restore<'_> {
                 .filter(|_| at >= above_top && ancestry.has_depth(depth_before));
             let deleted = counterpart.and_then(|it| ancestry.entries[it].as_ref());
             dir.parent_id = match (namespace::subdirectory_id(apply, &dir, name)?, counterpart) {
+                (Some(id), Some(it)) if deleted.is_some() => {
+                    check_successor(apply, (&dir, name), &ancestry.directories[it])?;
+                    id
+                }
                 (Some(id), _) => id,
                 (None, _) if at < above_top => {
                     let name = String::from_utf8_lossy(name);
@@ -293,17 +297,18 @@ impl Restore<'_> {
             return Ok(());
         }
         for prefix in markers::prefixes(markers::above(path)) {
-            if namespace::entry(apply, root, prefix)?.is_some() {
-                continue;
-            }
             let kept =
                 tables::KEPT_FILE.scan(apply, &KeptFileKey::of_path(root, prefix), usize::MAX)?;
             if let Some((key, marker)) = kept
                 .iter()
                 .find(|it| entry.markers.contains(&it.1.object_id))
             {
-                check_name(apply, (root, prefix)).map_err(skip)?;
                 let row = kept_files::inode(apply, root, marker)?;
+                if namespace::entry(apply, root, prefix)?.is_some() {
+                    check_successor(apply, (root, prefix), &row)?;
+                    continue;
+                }
+                check_name(apply, (root, prefix)).map_err(skip)?;
                 self.revive(apply, (root, prefix), (key, marker), &row)?;
             }
         }
@@ -355,7 +360,7 @@ impl Restore<'_> {
         kept: &InodeRow,
     ) -> Result<(), Stop> {
         markers::check_claim(apply, dir, name, kept).map_err(skip)?;
-        let mut row = kept_files::take(apply, &self.root, key)?;
+        let mut row = self.take(apply, name, key, kept)?;
         Controls::of(&self.bucket).drop_blocked(&mut row);
         if apply.command.caller.ordinary {
             drop_privileges(&mut row);
@@ -390,6 +395,34 @@ impl Restore<'_> {
             (dir, name),
             &row,
         )?)
+    }
+
+    /// Removes the entry, and returns the inode for its name. A mount publishes no write to an object that it has open
+    /// without a name, so such an object stays unlinked, and a copy comes back.
+    fn take(
+        &self,
+        apply: &mut Apply<'_>,
+        name: &[u8],
+        key: &KeptFileKey,
+        kept: &InodeRow,
+    ) -> Result<InodeRow, Stop> {
+        let orphan = tables::ORPHAN.get(apply, &InodeKey::of(&self.root, kept.id()))?;
+        let is_open = orphan.is_some_and(|it| !it.sessions.is_empty());
+        if !self.root.is_object_store() || !is_open || name.ends_with(b"/") {
+            return Ok(kept_files::take(apply, &self.root, key)?);
+        }
+        let id = apply.next_id()?;
+        let copy = draft::copy(apply, &self.root, (name, id), kept)?;
+        kept_files::purge(apply, &self.root, key)?;
+        Ok(InodeRow {
+            nlink: 1,
+            ctime_ns: apply.time_ns,
+            update_id: apply.index,
+            origin_id: 0,
+            first_object_id: 0,
+            object_version: None,
+            ..copy
+        })
     }
 
     fn note_filled(&mut self, key: &KeptFileKey) {
@@ -451,4 +484,23 @@ fn create_private_directory(apply: &mut Apply<'_>, (dir, name): Name<'_>) -> Res
     };
     let created = create::apply(&request, apply)?.inode.and_then(|it| it.row);
     Ok(created.ok_or_else(|| refuse::not_found(name))?.object_id)
+}
+
+/// Refuses the directory `name` as the successor of the private directory `former`, if a third user owns it. Bob could
+/// otherwise create the deleted directory of Ann, and wait for her files.
+fn check_successor(
+    apply: &Apply<'_>,
+    (dir, name): Name<'_>,
+    former: &InodeRow,
+) -> Result<(), Stop> {
+    let Some(live) = namespace::entry(apply, dir, name)? else {
+        return Ok(());
+    };
+    let is_trusted = [&former.owner, &apply.command.caller.user].contains(&&live.row.owner);
+    if is_trusted || former.mode & 0o005 == 0o005 {
+        return Ok(());
+    }
+    let (name, owner) = (String::from_utf8_lossy(name), &live.row.owner);
+    let message = format!("the private directory {name} now belongs to {owner}: use --to");
+    Err(skip(OmError::refused(Status::PermissionDenied, message)))
 }

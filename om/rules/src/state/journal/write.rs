@@ -269,7 +269,7 @@ fn append(
     let caller = &apply.command.caller;
     let mut entry = JournalEntry {
         time_ms: apply.time_ms(),
-        user: apply.job_user.as_ref().unwrap_or(&caller.user).clone(),
+        user: apply.user().to_owned(),
         host: caller.host.clone(),
         interface: caller.interface.clone(),
         path: path.bytes.into(),

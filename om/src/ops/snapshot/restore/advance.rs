@@ -76,7 +76,7 @@ impl WriteOperation for AdvanceRestoreRequest {
         let mut job = job::find(apply, bucket)?
             .filter(|job| job.is_running() && (job.id, job.sequence) == (self.id, self.sequence))
             .ok_or_else(|| refuse::invalid("the restore has advanced since this plan"))?;
-        apply.job_user = Some(job.user.clone());
+        apply.acting_user = Some(job.user.clone());
         steps::apply_all(apply, &job, &self.steps)?;
         for copy in &self.copies {
             let key = RestoredLinkKey::new(bucket, ObjectId(copy.source));

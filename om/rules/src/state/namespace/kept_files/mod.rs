@@ -95,7 +95,7 @@ fn find_origin(apply: &Apply<'_>, dir: &DirRef) -> Result<Option<Origin>> {
     apply.command.count_items_read(quotas.rows_read);
     let entry = KeptFileRow {
         deleted_ms: apply.time_ms(),
-        user: apply.command.caller.user.clone(),
+        user: apply.user().to_owned(),
         scopes: [vec![dir.bucket_id], quotas.ids()].concat(),
         ..Default::default()
     };
