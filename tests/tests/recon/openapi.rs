@@ -13,6 +13,7 @@ const COMMITTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../recon/openapi.j
 fn recon_serves_the_committed_description_and_each_path_in_it() {
     let cluster = with_recon(1, &[]);
     let (api, bucket) = (Api::of(&cluster), cluster.bucket("vol", "bucket"));
+    cluster.sh("bucket update --undelete 1d vol/bucket");
     fs::write(bucket.join("file"), "text").unwrap();
     let committed: Value = serde_json::from_slice(&fs::read(COMMITTED).unwrap()).unwrap();
     assert!(
