@@ -71,7 +71,7 @@ fn delivery_that_falls_behind_the_journal_announces_its_gap() {
     let cluster = run(start(1), "gap");
     cluster
         .doctor()
-        .finds("webhook_behind", &["the webhook hook has had"]);
+        .finds("webhook_behind", &["webhook hook has had"]);
 }
 
 #[test]
