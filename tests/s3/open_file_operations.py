@@ -15,7 +15,7 @@ PER_BUCKET = "per bucket"
 UNRELATED = (
     *("sh token", "fs -help", "fs -usage", "job clock", "job saved-metrics", "job encrypt-secrets", "job open-keys"),
     *("job multipart-uploads", "job defragment-snapshots", "job write-leases", "job retained-sessions"),
-    *("job identities", "job issuer-keys"),
+    *("job identities", "job issuer-keys", "job kept-file-cleanup", "job webhooks"),
     "listen_bucket_notification",
     # They act only after a restore of the OM, or the loss of a datanode.
     *("job follow-moves", "job missing-copies"),
@@ -23,6 +23,7 @@ UNRELATED = (
     "job stall-watch",
     # They run beside all cases.
     *("job session-watch", "job reclaim", "job drafts", "job draft-expiry", "job prefix-index", "job empty-trash"),
+    "job unfinished-files",
 )
 
 Operation = namedtuple("Operation", "name action traits setup")
@@ -211,6 +212,7 @@ for setting, value in SETTINGS.items():
     on_bucket(f"put_{setting}; get_{setting}; delete_{setting}", **value)
 on_bucket("put_bucket_encryption", **SETTINGS["bucket_encryption"])
 on_bucket("put_bucket_policy; get_bucket_policy_status", Policy=policy)
+on_bucket("put_bucket_notification_configuration; get_bucket_notification_configuration", NotificationConfiguration={})
 on_bucket("put_bucket_acl; get_bucket_acl", ACL="private")
 on_bucket("put_bucket_versioning; get_bucket_versioning", VersioningConfiguration={"Status": "Enabled"})
 on_bucket("put_object_lock_configuration; get_object_lock_configuration", LOCKS, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"})
