@@ -22,6 +22,10 @@ pub(super) enum Group {
     ObjectStore,
     /// The same as an ordinary user, under a bucket policy that denies another prefix.
     Policy,
+    /// The same in a bucket without a journal.
+    NoJournal,
+    /// The same in a bucket that has a journal, and keeps deleted files.
+    Undelete,
     /// The same in directories that another mount has created.
     Existing,
     /// Eight mounts unpack into directories of their own.

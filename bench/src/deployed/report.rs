@@ -56,8 +56,8 @@ pub(super) enum Goal {
     OlderCpu(f64),
     /// At least this rate.
     Rate(f64),
-    /// At least this multiple of the same step in the group `alone`.
-    Alone(f64),
+    /// At least this multiple of the same step in another group.
+    Group(Group, f64),
     /// Fewer OM calls for each file.
     OmCalls(f64),
     NoDatanodeReads,
@@ -360,11 +360,11 @@ impl Report {
                 )
             }
             Goal::Rate(rate) => (format!("a rate of {rate}"), row.rates(Kind::Ozone)),
-            Goal::Alone(times) => {
-                let alone = &self.rows[self.position(Group::Alone, &row.step)?];
+            Goal::Group(group, times) => {
+                let other = &self.rows[self.position(group, &row.step)?];
                 (
-                    format!("{times} of alone"),
-                    row.ratios(&alone.rates(Kind::Ozone)),
+                    format!("{times} of {group}"),
+                    row.ratios(&other.rates(Kind::Ozone)),
                 )
             }
             Goal::Peak(times, steps) => {
@@ -394,7 +394,7 @@ impl Report {
             Goal::Peer(times)
             | Goal::Of(_, times)
             | Goal::Older(times)
-            | Goal::Alone(times)
+            | Goal::Group(_, times)
             | Goal::Peak(times, _) => median(&values) >= times,
             Goal::Rate(rate) => median(&values) >= rate,
             Goal::OlderCpu(limit) | Goal::LinkBytes(limit) => median(&values) <= limit,
@@ -459,7 +459,7 @@ mod tests {
     fn each_goal_is_judged_by_its_own_baseline_in_the_same_round() {
         let goals = [
             Goal::Peer(10.0),
-            Goal::Alone(0.8),
+            Goal::Group(Group::Alone, 0.8),
             Goal::Older(1.0),
             Goal::OmCalls(0.1),
         ];

@@ -152,13 +152,17 @@ impl<V: ReadView> ReadView for Overlay<V> {
         };
         let mut rows = Vec::new();
         let mut rest = range.clone();
+        let mut least = 1;
         while rows.len() < limit && !rest.is_empty() {
             // Read a page of the base, then merge in the changes for the key range that the page covers.
             let wanted = limit - rows.len();
             let seen = pending.skip_deleted(&rest, reverse);
-            let page = self.base.scan_range(table, &seen, reverse, wanted)?;
+            // Pages grow while deletions hide their rows, because a seek costs as much as many rows.
+            let size = wanted.max(least);
+            least = (4 * least).min(MAX_HIDDEN_PAGE);
+            let page = self.base.scan_range(table, &seen, reverse, size)?;
             let (covered, after) = match page.last() {
-                Some((last, _)) if page.len() == wanted => split_after(&rest, last, reverse),
+                Some((last, _)) if page.len() == size => split_after(&rest, last, reverse),
                 _ => (rest, None),
             };
             pending.merge(page, &covered, (reverse, wanted), &mut rows);
@@ -173,6 +177,9 @@ impl<V: ReadView> ReadView for Overlay<V> {
         Ok(rows)
     }
 }
+
+/// Most rows that a scan reads at a time, unless it wants more.
+const MAX_HIDDEN_PAGE: usize = 64;
 
 /// Splits `range` into the part covered by a page that ends at `last`, and the remainder.
 fn split_after(range: &KeyRange, last: &[u8], reverse: bool) -> (KeyRange, Option<KeyRange>) {

@@ -142,6 +142,8 @@ impl Turn<'_, '_> {
             Group::Quota => self.tree_in(LIMITED),
             Group::ObjectStore => self.tree_in(OBJECTS),
             Group::Policy => self.tree_in(RULED),
+            Group::NoJournal => self.tree_in_new_bucket("--journal off"),
+            Group::Undelete => self.tree_in_new_bucket("--undelete 1d"),
             Group::Existing => self.existing(),
             Group::EightMounts => self.eight_mounts(),
             Group::Shared => self.shared(),
@@ -277,13 +279,24 @@ impl Turn<'_, '_> {
         self.tree(self.subject.mounts[0].path().join(dir).join(self.name()))
     }
 
+    /// `options` are those of `ozone sh bucket update`.
+    fn tree_in_new_bucket(&mut self, options: &str) -> Result<()> {
+        let bucket = format!("s3v/{}", self.name());
+        self.subject
+            .system
+            .ozone()?
+            .create_bucket(&bucket, options)?;
+        self.tree_in(&bucket)
+    }
+
     fn tree(&mut self, top: PathBuf) -> Result<()> {
         let (tree, (files, time)) = (Tree::sources(top), self.limits());
         let goal = match self.group {
             Group::Alone => Goal::Older(1.0),
-            Group::ObjectStore => Goal::Alone(0.5),
-            Group::Policy => Goal::Alone(0.7),
-            _ => Goal::Alone(0.8),
+            Group::ObjectStore => Goal::Group(Group::Alone, 0.5),
+            Group::Policy => Goal::Group(Group::Alone, 0.7),
+            Group::Undelete => Goal::Group(Group::NoJournal, 0.85),
+            _ => Goal::Group(Group::Alone, 0.8),
         };
         let mut goals = vec![goal, FEW_OM_CALLS];
         goals.extend((self.group == Group::Neighbour).then_some(Goal::Peer(10.0)));

@@ -67,7 +67,9 @@ impl Kind {
     pub(super) fn runs(self, group: Group) -> bool {
         match group {
             Group::Idle => true,
-            Group::DiskCache | Group::FullLinks => self == Self::Ozone,
+            Group::DiskCache | Group::FullLinks | Group::NoJournal | Group::Undelete => {
+                self == Self::Ozone
+            }
             Group::S3Neighbour
             | Group::Quota
             | Group::ObjectStore

@@ -215,6 +215,13 @@ impl<'a> Ozone<'a> {
         self.hosts.run(host, &mut self.command(host, line))
     }
 
+    /// Creates a filesystem bucket, and gives it the `options` of `ozone sh bucket update`.
+    pub(crate) fn create_bucket(&self, bucket: &str, options: &str) -> Result<()> {
+        self.run(GATEWAY, &format!("sh bucket create --layout fso {bucket}"))?;
+        self.run(GATEWAY, &format!("sh bucket update {bucket} {options}"))?;
+        Ok(())
+    }
+
     fn serve(&self, host: usize, role: &'static str) -> Result<Server> {
         self.hosts.start(host, role, &self.command(host, role))
     }

@@ -161,7 +161,9 @@ fn expand(
     let entries = ChildKey::in_directory(&dir);
     for (child, row) in tables::DIRECTORY.scan(apply, &entries, *left)? {
         purged::remember(apply, &dir, child.name(), &row)?;
-        kept_files::add_directory(apply, (&dir, child.name()), row.id())?;
+        let has_entries =
+            |apply: &Apply<'_>| Ok(!namespace::is_empty(apply, &dir.with_parent(row.id()))?);
+        kept_files::add_directory(apply, (&dir, child.name()), &row, has_entries)?;
         apply.delete(tables::DIRECTORY, &child);
         apply.log_entry_change(*key, child.name());
         usage::limits::remove_directory(apply, &dir, row.id())?;

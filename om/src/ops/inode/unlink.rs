@@ -2,7 +2,6 @@
 
 use ozone_model::prefixes::directory_id;
 use ozone_proto::ids::ObjectId;
-use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{DirRef, InodeRow, UnlinkRequest, UnlinkResponse};
 use ozone_proto::om::Status;
 use ozone_tables::ChildKey;
@@ -169,17 +168,27 @@ fn remove_directory(
     }
 }
 
-/// Removes a directory's entry even if the directory is not empty. Returns the parent's new row.
+/// Removes the entry of a directory that the caller has found empty. Returns the parent's new row.
 pub fn detach_directory(
     apply: &mut Apply<'_>,
     dir: &DirRef,
     name: &[u8],
     id: ObjectId,
 ) -> Result<InodeRow> {
+    detach_tree(apply, (dir, name), id, false)
+}
+
+/// Like [`detach_directory`], for a directory that `has_entries` or not. The caller must queue its entries for the purge.
+pub fn detach_tree(
+    apply: &mut Apply<'_>,
+    (dir, name): (&DirRef, &[u8]),
+    id: ObjectId,
+    has_entries: bool,
+) -> Result<InodeRow> {
     if let Some(removed) = namespace::subdirectory(apply, dir, name)? {
-        journal::record(apply, JournalOperation::Delete, (dir, name), &removed)?;
+        journal::record_removed_directory(apply, (dir, name), &removed, has_entries)?;
+        kept_files::add_directory(apply, (dir, name), &removed, |_| Ok(has_entries))?;
     }
-    kept_files::add_directory(apply, (dir, name), id)?;
     apply.delete(tables::DIRECTORY, &ChildKey::of(dir, name));
     let below = usage::limits::remove_directory(apply, dir, id)?;
     namespace::locations::remove(apply, id, dir);

@@ -11,7 +11,7 @@ use ozone_proto::version;
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result};
 use crate::ops::draft::kept;
-use crate::ops::inode::unlink::detach_directory;
+use crate::ops::inode::unlink::{detach_directory, detach_tree};
 use crate::ops::operation::{
     ContentAccess, LeaseEffects, Operation, Plan, Prepare, Rights, RowBound, Space, Targets, Verb,
     WriteOperation,
@@ -130,7 +130,7 @@ pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<Delete
         ));
     }
     let below = usage::below(apply, &dir, ObjectId(id))?;
-    detach_directory(apply, &dir, name, ObjectId(id))?;
+    detach_tree(apply, (&dir, name), ObjectId(id), !empty)?;
     if !empty {
         usage::deleted_trees::reserve(apply, &dir, below)?;
         usage::unlinked::note_deleted_tree(apply, &bucket, &dir)?;

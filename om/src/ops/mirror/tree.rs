@@ -20,7 +20,7 @@ use ozone_proto::namespace::{
 use super::content::{close_old_copy, close_outdated, with_attributes};
 use crate::error::{Result, refuse, unless_refused};
 use crate::ops::inode::create::{Attributes, initial_row, insert_entry};
-use crate::ops::inode::unlink::detach_directory;
+use crate::ops::inode::unlink::detach_tree;
 use crate::ops::inode::{link, rename};
 use crate::state::apply::Apply;
 use crate::state::namespace::{self, StoredInode, bucket_layout, unlink, versions};
@@ -469,7 +469,9 @@ impl<'a> Tree<'a> {
     fn remove(&mut self, apply: &mut Apply<'_>, at: &Name, found: StoredInode) -> Result<()> {
         self.touch(apply, at.dir)?;
         if namespace::is_dir(&found.row) {
-            detach_directory(apply, &at.dir, &at.name, found.row.id())?;
+            let id = found.row.id();
+            let has_entries = !namespace::is_empty(apply, &at.dir.with_parent(id))?;
+            detach_tree(apply, (&at.dir, &at.name), id, has_entries)?;
             let death = apply.index;
             unlink::reclaim(apply, at.dir.volume(), at.dir.bucket(), found.row, death);
             return Ok(());

@@ -13,5 +13,5 @@ pub use self::bounds::{Due, configure, due, forget, is_on, is_recording, trim};
 pub use self::read::{Page, end, read, seek};
 pub use self::write::{
     Rights, record, record_at, record_bucket_rights, record_exchange, record_finished,
-    record_rename, record_upload, record_write,
+    record_removed_directory, record_rename, record_upload, record_write,
 };

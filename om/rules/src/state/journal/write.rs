@@ -34,6 +34,17 @@ pub fn record(
     append(apply, operation, (at, None), row, |_| ())
 }
 
+/// Records the removal of a directory, and so of all that is below it if it `has_entries`.
+pub fn record_removed_directory(
+    apply: &mut Apply<'_>,
+    at: Name<'_>,
+    row: &InodeRow,
+    has_entries: bool,
+) -> Result<()> {
+    let complete = |entry: &mut JournalEntry| entry.is_tree = has_entries;
+    append(apply, JournalOperation::Delete, (at, None), row, complete)
+}
+
 /// Records finished content.
 pub fn record_write(
     apply: &mut Apply<'_>,
@@ -288,10 +299,7 @@ fn append(
         entry.is_shortened |= path.is_shortened;
     }
     entry.is_tree = entry.kind() == JournalKind::Directory
-        && matches!(
-            operation,
-            JournalOperation::Rename | JournalOperation::Delete
-        )
+        && operation == JournalOperation::Rename
         && !namespace::is_empty(apply, &dir.with_parent(row.id()))?;
     complete(&mut entry);
     head.append(apply, &entry)?;

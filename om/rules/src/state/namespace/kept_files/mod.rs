@@ -183,18 +183,17 @@ fn markers_above(
     Ok(ids)
 }
 
-/// Precedes the removal of the directory `name`, which has the id `id`.
+/// Precedes the removal of the directory `name`, whose inode is `row`. It asks `has_entries` only if it is kept.
 pub fn add_directory(
     apply: &mut Apply<'_>,
     (dir, name): (&DirRef, &[u8]),
-    id: ObjectId,
+    row: &InodeRow,
+    has_entries: impl FnOnce(&Apply<'_>) -> Result<bool>,
 ) -> Result<()> {
-    if let Some((path, mut entry)) = new_entry(apply, (dir, name), id)?
-        && let Some(row) = super::subdirectory(apply, dir, name)?
-    {
-        let location = super::directory_location(apply, dir.volume(), dir.bucket(), id)?;
-        entry.had_entries = !super::is_empty(apply, &dir.with_parent(id))?;
-        (entry.directory, entry.quota) = (Some(row), location.and_then(|it| it.quota));
+    if let Some((path, mut entry)) = new_entry(apply, (dir, name), row.id())? {
+        let location = super::directory_location(apply, dir.volume(), dir.bucket(), row.id())?;
+        entry.had_entries = has_entries(apply)?;
+        (entry.directory, entry.quota) = (Some(row.clone()), location.and_then(|it| it.quota));
         insert(apply, dir, &path, &entry)?;
     }
     Ok(())
