@@ -1,6 +1,7 @@
 //! `ozone history`: prints the journal of a bucket for one path (docs/guide/history.md).
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
 use jiff::Timestamp;
@@ -10,6 +11,7 @@ use ozone_client::wire::journal::{JournalEntry, JournalKind, JournalOperation};
 use ozone_common::config::Config;
 use ozone_common::names::printable;
 use ozone_common::request;
+use ozone_common::units::parse_duration_with_unit;
 use ozone_common::waiting::Wait;
 use serde::Serialize;
 
@@ -27,8 +29,8 @@ pub struct HistoryArgs {
     /// /VOLUME/BUCKET, a file or directory in it, or a path in a mount. It need not exist any more
     path: String,
     /// Only changes since then: a duration such as 2h, a local date or time such as 2035-01-31T08:00, or one with a zone
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
-    since: Option<Timestamp>,
+    #[arg(long, value_name = "TIME", value_parser = parse_since)]
+    since: Option<Since>,
     /// Print one JSON object per line, each with its cursor
     #[arg(long)]
     json: bool,
@@ -38,6 +40,21 @@ pub struct HistoryArgs {
     /// Continue after the line of `--json` that has this cursor
     #[arg(long)]
     cursor: Option<Cursor>,
+}
+
+/// The argument of `--since`.
+#[derive(Debug, Clone, Copy)]
+enum Since {
+    /// No duration. The OM chooses the place, because this host's clock may be ahead of it.
+    Now,
+    Time(Timestamp),
+}
+
+fn parse_since(text: &str) -> Result<Since, &'static str> {
+    match parse_duration_with_unit(text) {
+        Ok(Duration::ZERO) => Ok(Since::Now),
+        _ => parse_time(text).map(Since::Time),
+    }
 }
 
 /// Runs the command. The exit codes are those of `ozone sh`.
@@ -54,14 +71,13 @@ impl HistoryArgs {
                 "each bucket has its own history: give /VOLUME/BUCKET, or a path in it",
             ));
         }
-        let selection = Selection {
-            volume: name.volume.to_owned(),
-            bucket: name.bucket.to_owned(),
-            path: name.key.to_owned().into(),
-            is_prefix: false,
-            since_ms: self.since.map_or(0, Timestamp::as_millisecond),
+        let (since_ms, first) = match self.since {
+            Some(Since::Now) => (0, Start::Now),
+            Some(Since::Time(time)) => (time.as_millisecond(), Start::Oldest),
+            None => (0, Start::Oldest),
         };
-        let start = self.cursor.map_or(Start::Oldest, Start::After);
+        let selection = Selection::of_path(name, since_ms);
+        let start = self.cursor.map_or(first, Start::After);
         let objects = shell.client(&address).await?.objects();
         let mut reader = objects.journal(selection, start).with_buffered_changes();
         let bucket = format!("/{}/{}", name.volume, name.bucket);

@@ -63,7 +63,7 @@ impl UndeleteArgs {
         }
         let to = self.new_key(shell, &address).await?;
         let objects = shell.client(&address).await?.objects();
-        let mut entries = objects.all_deleted(name).await?;
+        let mut entries = objects.all_deleted(name, usize::MAX).await?;
         let filter = DeletedFilter {
             since_ms: self.since.map(Timestamp::as_millisecond),
             id: self.id,

@@ -13,6 +13,7 @@ use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 
+use crate::objects::KeyName;
 use crate::{ClientError, Objects, Result};
 
 /// How long the OM holds a poll without an entry.
@@ -35,6 +36,19 @@ pub struct Selection {
     pub is_prefix: bool,
     /// Skips the entries before this time, in ms since the epoch.
     pub since_ms: i64,
+}
+
+impl Selection {
+    /// Selects a path, with all below it, from `since_ms` on.
+    pub fn of_path(name: KeyName<'_>, since_ms: i64) -> Self {
+        Self {
+            volume: name.volume.to_owned(),
+            bucket: name.bucket.to_owned(),
+            path: name.key.to_owned().into(),
+            is_prefix: false,
+            since_ms,
+        }
+    }
 }
 
 /// The place at which a reader begins.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, OptionFuture};
 use ozone_client::ClientConfig;
+use ozone_common::admission::Admission;
 use ozone_common::audit::AuditLog;
 use ozone_common::config::Config;
 use ozone_common::config::public::Endpoint;
@@ -18,6 +19,7 @@ use ozone_security::settings::tls_enabled;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::ReconError;
+use crate::api::UNDELETES;
 use crate::cluster::Probe;
 use crate::events::EventLog;
 use crate::mirror::{Mirror, MirrorError};
@@ -116,6 +118,7 @@ impl ReconServer {
                 sign_outs: sign_outs.clone(),
                 flows: Default::default(),
                 shares: Default::default(),
+                undeletes: Admission::new("console_undeletes", UNDELETES),
                 sessions: Sessions::new(config.get_duration("ozone.recon.session.lifetime")?),
                 audit: AuditLog::open(&config, ("recon", "ReconAudit"), address.port()).await?,
                 config: config.clone(),

@@ -44,13 +44,15 @@ port=$(sed -n 's/^ozone.s3g.http-address=//p' "$dir/data/ports.properties")
 ozone admin encryption create training
 mkdir -p "$dir/a/s3v/work"
 ozone sh bucket create --layout obs s3v/objects
+mkdir "$dir/a/s3v/home"
+ozone sh bucket update --undelete 1d s3v/home
 ozone sh bucket create --bucketkey training s3v/encrypted
 ozone sh bucket create --type EC --replication rs-3-2-1024k s3v/striped
 head -c 64M /dev/urandom >"$dir/large"
 a=$dir/a/s3v b=$dir/b/s3v
 
 echo 'train: trees and snapshots'
-for bucket in work objects; do
+for bucket in work objects home; do
   cp -a /usr/include/{linux,asm-generic} "$a/$bucket"
   sync "$a/$bucket"
   ozone sh snapshot create "s3v/$bucket" before

@@ -30,3 +30,9 @@ for key in flushed logged; do
 done
 printf 'key info vol/%s\n' striped/{flushed,logged} encrypted/{flushed,logged}-90 | "${ozone[@]}" sh --interactive |
   grep -E '"(replicationType|codec|data|parity|keyName)"'
+
+# Release 0.6.0 has added the rest.
+[[ -d kept ]] || exit 0
+sha256sum kept/*
+for name in flushed logged; do "${ozone[@]}" group show "team-$name"; done
+"${ozone[@]}" webhook list | grep -o 'hook-[a-z]*'

@@ -69,8 +69,20 @@ fill_features() {
   text "$1 cloned" 100 | dd of="mnt/vol/clone-$1/$1/blocks" bs=64K seek=1 iflag=fullblock conv=notrunc,fsync status=none
 }
 
+# Leaves kept files and a journal, which have expired when a later build opens them, and rows of groups and webhooks.
+fill_history() {
+  mkdir -p "mnt/vol/kept/$1"
+  for n in 1 200; do text "$1 kept" $n | dd of="mnt/vol/kept/$1/file" conv=fsync status=none; done
+  cp "mnt/vol/kept/$1/file" "mnt/vol/kept/$1-live"
+  rm -r "mnt/vol/kept/$1"
+  sync mnt/vol/kept
+  ozone group add "team-$1" daemon
+  ozone webhook add "hook-$1" http://127.0.0.1:9/events
+}
+
 start
 ozone sh volume create vol
+ozone sh bucket create vol/kept --undelete 1d
 ozone sh bucket create vol/tree --space-quota 1GB
 ozone sh bucket create vol/flat --layout OBJECT_STORE
 ozone sh bucket create vol/striped --type EC --replication rs-3-2-1024k
@@ -80,12 +92,14 @@ ozone sh bucket link vol/tree vol/link
 ozone sh bucket addacl -a user:games:rl vol/flat
 fill flushed
 fill_features flushed
+fill_history flushed
 ozone admin container close 1
 kill $pid
 wait $pid
 start
 fill logged
 fill_features logged
+fill_history logged
 "$here/describe.sh" "$binary" "$work/data" mnt >"$here/$name.txt"
 kill -9 $pid
 wait $pid 2>/dev/null || true

@@ -27,7 +27,8 @@ const PAUSE_MS: i64 = 60_000;
 pub struct DeletedFilter {
     /// Only the entries from this time on, in ms since the epoch.
     pub since_ms: Option<i64>,
-    /// This entry of the path itself. For a directory, also the entries below it since the previous deletion of that path.
+    /// This entry of the path itself. For a directory of a filesystem bucket, also the entries below it since the previous
+    /// deletion of that path. A marker may go before or after its keys, so its time says nothing about them.
     pub id: Option<u64>,
 }
 
@@ -45,8 +46,7 @@ impl DeletedFilter {
     pub fn apply(self, path: &str, entries: &mut Vec<DeletedEntry>) {
         if let Some(id) = self.id {
             let named = entries.iter().find(|it| it.id == id && is_at(it, path));
-            let end_ms =
-                named.map(|it| (it.deleted_ms, it.is_directory || it.path.ends_with(b"/")));
+            let end_ms = named.map(|it| (it.deleted_ms, it.is_directory));
             let earlier = entries.iter().filter(|it| it.id < id && is_at(it, path));
             let start_ms = earlier.map(|it| it.deleted_ms).max().unwrap_or(i64::MIN);
             entries.retain(|it| match end_ms {
@@ -120,17 +120,19 @@ fn start_of_latest(entries: &[DeletedEntry]) -> i64 {
 }
 
 impl Objects {
-    /// Returns one page of the kept entries at or below a path that the caller may see. `after` is empty, or the `next` of
-    /// the previous page. Waits until the OM has listed the content of recursively deleted directories.
+    /// Returns one page of the kept entries at or below a path that the caller may see; with a `prefix`, only those below
+    /// it whose rest begins with that. `after` is empty, or the `next` of the previous page. Waits until the OM has listed the content of recursively deleted directories.
     pub async fn list_deleted(
         &self,
         name: KeyName<'_>,
+        prefix: &str,
         after: Bytes,
     ) -> Result<ListDeletedResponse> {
         let request = ListDeletedRequest {
             volume: name.volume.to_owned(),
             bucket: name.bucket.to_owned(),
             path: name.key.to_owned(),
+            prefix: prefix.to_owned(),
             after,
         };
         let mut wait = None;
@@ -144,14 +146,14 @@ impl Objects {
         }
     }
 
-    /// Returns all pages of [`list_deleted`](Self::list_deleted).
-    pub async fn all_deleted(&self, name: KeyName<'_>) -> Result<Vec<DeletedEntry>> {
+    /// Returns all pages of [`list_deleted`](Self::list_deleted), or the first ones that have over `limit` entries.
+    pub async fn all_deleted(&self, name: KeyName<'_>, limit: usize) -> Result<Vec<DeletedEntry>> {
         let _wait = Wait::begin(|| "the list of the deleted files");
         let (mut entries, mut after) = (Vec::new(), Bytes::new());
         loop {
-            let page = self.list_deleted(name, after).await?;
+            let page = self.list_deleted(name, "", after).await?;
             entries.extend(page.entries);
-            if page.next.is_empty() {
+            if page.next.is_empty() || entries.len() > limit {
                 return Ok(entries);
             }
             after = page.next;
@@ -367,6 +369,19 @@ mod tests {
         let (id, since_ms) = (Some(20), None);
         DeletedFilter { since_ms, id }.apply("w", &mut entries);
         assert_eq!(Vec::from_iter(entries.iter().map(|it| it.id)), [20, 19]);
+    }
+
+    #[test]
+    fn the_id_of_a_marker_selects_none_of_the_keys_that_s3_has_deleted_after_an_earlier_one() {
+        let mut entries = listing(&[
+            ("w/", 20, ""),
+            ("w/", 10, ""),
+            ("w/new", 21, ""),
+            ("w/old", 11, ""),
+        ]);
+        let (id, since_ms) = (Some(20), None);
+        DeletedFilter { since_ms, id }.apply("w", &mut entries);
+        assert_eq!(Vec::from_iter(entries.iter().map(|it| it.id)), [20]);
     }
 
     #[test]

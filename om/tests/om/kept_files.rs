@@ -152,11 +152,11 @@ impl Rig {
         }));
     }
 
-    fn truncate(&mut self, session: u64, file: &Inode, size: u64, is_first_step: Option<bool>) {
+    fn truncate(&mut self, session: u64, file: &Inode, size: u64, is_emptying: bool) {
         let request = SetAttrRequest {
             r#ref: file.r#ref.clone(),
             size: Some(size),
-            is_first_step,
+            is_emptying,
             ..Default::default()
         };
         self.run_as(session, Body::SetAttr(request));
@@ -389,11 +389,13 @@ fn a_truncation_to_nothing_keeps_the_whole_content_once() {
     let mut it = Rig::new(false);
     let root = it.root;
     let [a, b, c] = ["a", "b", "c"].map(|name| it.file(root, name));
-    it.truncate(0, &a, 0, None);
-    it.truncate(0, &a, 0, None);
-    it.truncate(0, &b, 50, None);
-    it.truncate(0, &c, 50, Some(true));
-    it.truncate(0, &c, 0, Some(false));
+    it.truncate(0, &a, 0, false);
+    it.truncate(0, &a, 0, false);
+    it.truncate(0, &b, 50, false);
+    // A new leader repeats the request, and knows nothing of the first step.
+    it.truncate(0, &c, 50, true);
+    it.truncate(0, &c, 20, true);
+    it.truncate(0, &c, 0, false);
     assert_eq!((it.shown(), it.usage()), ("a=100 c=100".into(), [2, 200]));
     assert_eq!(it.freed_blocks(), 0);
     it.expire(i64::MAX);
@@ -416,7 +418,7 @@ fn a_map_that_is_too_long_to_keep_is_reported_and_ends_its_batch() {
     let step = crate::batch::part(batch_part::Change::SetAttr(SetAttrRequest {
         r#ref: file.r#ref.clone(),
         size: Some(1 << 40),
-        is_first_step: Some(true),
+        is_emptying: true,
         ..Default::default()
     }));
     let batch = BatchRequest {
@@ -461,7 +463,7 @@ fn a_mount_replaces_an_object_by_emptying_it_and_not_by_appending() {
     };
     write(&mut it, 3);
     assert_eq!(it.shown(), "");
-    it.truncate(session, &file, 0, None);
+    it.truncate(session, &file, 0, false);
     write(&mut it, 0);
     assert_eq!(it.shown(), "log=6");
 }

@@ -12,12 +12,12 @@ use ozone_proto::om::{
     CallContext, DeleteKeyRequest, KeyArgs, LeaderContext, OmRequest, OmResponse, PutKeyRequest,
     RenameKeyRequest, Standing, Status, UserInfo,
 };
-use ozone_proto::settings::{SetBucketSettingRequest, SettingKind, Undelete};
 use ozone_proto::undelete::{
     DeletedEntry, DeletedName, ListDeletedRequest, Progress, PurgeDeletedRequest, UndeleteRequest,
     UndeleteResponse,
 };
 
+use crate::kept_files::{DAY, set};
 use crate::object_store::object_store;
 use crate::objects::args;
 use crate::quotas::{corrections, delete_tree, raise_mode, set_quota};
@@ -29,22 +29,7 @@ const ANN: &str = "ann";
 const BOB: &str = "bob";
 
 pub(crate) fn keep_deleted_files(om: &mut Om) {
-    let request = SetBucketSettingRequest {
-        volume: "vol".into(),
-        bucket: "bucket".into(),
-        kind: SettingKind::Undelete.into(),
-        value: Some(
-            Undelete {
-                retention_ms: 86_400_000,
-            }
-            .into(),
-        ),
-        expected: None,
-    };
-    assert_eq!(
-        om.call(Body::SetBucketSetting(request)).status(),
-        Status::Ok
-    );
+    assert_eq!(set(om, Some(DAY)), Status::Ok);
 }
 
 fn listing(om: &Om, principal: Option<&Principal>, path: &str) -> Vec<DeletedEntry> {
@@ -392,6 +377,7 @@ fn only_owners_reach_a_file_whose_directory_is_forgotten() {
         assert!(it.sees(BOB, "d/").is_empty());
         assert_eq!(it.undelete(BOB, "d/f", ""), (0, 1));
         assert_eq!(it.undelete(ANN, "d/f", ""), (1, 0));
+        assert_eq!(it.row("d/").mode, 0o700);
     });
 }
 
@@ -616,14 +602,75 @@ fn a_listing_has_pages_and_names_the_remedy_for_a_bucket_that_keeps_nothing() {
 
 #[test]
 fn a_user_that_takes_the_name_of_a_private_directory_gets_none_of_its_files() {
-    for is_object_store in [false, true] {
+    for (is_object_store, fate) in [false, true]
+        .into_iter()
+        .flat_map(|it| [0, 1, 2].map(|n| (it, n)))
+    {
         let mut it = Rig::new(is_object_store);
         it.make(ANN, "q/", 0o700);
         it.make(ANN, "q/f", 0o644);
         it.delete("q/f");
-        it.delete("q/");
+        // The directory is live under another name, kept, or forgotten.
+        it.rename("q/", "old/");
+        if fate > 0 {
+            it.delete("old/");
+        }
+        if fate > 1 {
+            assert_eq!(it.purge(ANN, "old/"), 1);
+            it.om.purge();
+        }
         it.make(BOB, "q/", 0o777);
-        assert_eq!(it.undelete(ANN, "q/f", ""), (0, 1));
+        assert_eq!(
+            it.undelete(ANN, "q/f", ""),
+            (0, 1),
+            "{is_object_store} {fate}"
+        );
         assert_eq!(it.undelete(ANN, "q/f", "f"), (1, 0));
     }
+}
+
+#[test]
+fn a_private_directory_that_still_exists_gets_a_private_counterpart() {
+    in_both_layouts(|mut it| {
+        it.make(ANN, "p/", 0o755);
+        it.make(ANN, "p/secret/", 0o700);
+        for key in ["p/secret/f", "p/secret/g"] {
+            it.make(ANN, key, 0o644);
+            it.delete(key);
+        }
+        let only_f = undelete("p", "copy", kept_names(&it.om, "p/secret/f"));
+        it.run(ANN, Body::Undelete(only_f));
+        assert!(it.find("copy/secret/f").is_some());
+        it.rename("p/secret/", "p/moved/");
+        assert_eq!(it.undelete(ANN, "p/secret/g", ""), (1, 0));
+        for directory in ["copy/secret/", "p/secret/", "p/moved/"] {
+            let row = it.row(directory);
+            assert_eq!((row.mode, &*row.owner), (0o700, ANN), "{directory}");
+        }
+    });
+}
+
+#[test]
+fn a_prefix_narrows_a_listing_down_to_the_names_that_begin_with_it() {
+    in_both_layouts(|mut it| {
+        it.make(ANN, "d/", 0o755);
+        for key in ["d/a", "d/thesis", "d/z", "d/"] {
+            if key != "d/" {
+                it.make(ANN, key, 0o644);
+            }
+            it.delete(key);
+        }
+        let request = ListDeletedRequest {
+            volume: "vol".into(),
+            bucket: "bucket".into(),
+            path: "d".into(),
+            prefix: "th".into(),
+            ..Default::default()
+        };
+        let page = list(&request, None, &*it.om.state.store().unwrap()).unwrap();
+        assert_eq!(
+            Vec::from_iter(page.entries.into_iter().map(|it| it.path)),
+            ["d/thesis"]
+        );
+    });
 }

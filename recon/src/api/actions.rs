@@ -129,6 +129,14 @@ async fn perform(call: &Call, action: Action) -> Result<Outcome> {
             let link = share::create(call, path, snapshot, seconds).await?;
             return Ok(Outcome::Link(link));
         }
+        Action::Undelete { path, id, to } => {
+            let restored = undelete::restore(call, key_name(&path), id.as_deref(), &to);
+            return restored.await.map(Outcome::Undeleted);
+        }
+        Action::PurgeDeleted { path, id } => {
+            let purged = undelete::purge(call, key_name(&path), id.as_deref());
+            return purged.await.map(Outcome::Undeleted);
+        }
         action => return at_om(&call.client().await?, action).await,
     }
     Ok(Outcome::Done(Empty {}))
@@ -179,14 +187,6 @@ async fn at_om(client: &Client, action: Action) -> Result<Outcome> {
         Action::RestoreVersion { path, version } => {
             let id = versions::parse_id(&version)?;
             objects.restore_version(key_name(&path), id).await?;
-        }
-        Action::Undelete { path, id, to } => {
-            let restored = undelete::restore(objects, key_name(&path), id.as_deref(), &to);
-            return restored.await.map(Outcome::Undeleted);
-        }
-        Action::PurgeDeleted { path, id } => {
-            let purged = undelete::purge(objects, key_name(&path), id.as_deref());
-            return purged.await.map(Outcome::Undeleted);
         }
         Action::CreateSnapshot { path, name } => drop(
             objects

@@ -16,13 +16,7 @@ pub(super) async fn list(call: Call) -> Result<PathHistory> {
             "each bucket has its own history: give /VOLUME/BUCKET, or a path in it",
         ));
     }
-    let selection = Selection {
-        volume: name.volume.to_owned(),
-        bucket: name.bucket.to_owned(),
-        path: name.key.to_owned().into(),
-        is_prefix: false,
-        since_ms: call.parsed("since", 0)?,
-    };
+    let selection = Selection::of_path(name, call.parsed("since", 0)?);
     let client = call.client().await?;
     let reader = client.objects().journal(selection, Start::Oldest);
     let mut reader = reader.with_buffered_changes();

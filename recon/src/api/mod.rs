@@ -44,6 +44,7 @@ pub(crate) use self::error::{ApiError, Result};
 use self::openapi::Parameters;
 use self::replies::Json;
 pub(crate) use self::routes::routes;
+pub(crate) use self::undelete::UNDELETES;
 use crate::cluster::Observation;
 use crate::mirror::{self, View};
 use crate::web::{App, Visitor};

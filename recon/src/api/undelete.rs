@@ -1,18 +1,26 @@
 //! The deleted and replaced files that a bucket keeps, for the console. The OM checks the visitor's rights on each.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use axum::body::Bytes;
 use ozone_client::Objects;
 use ozone_client::objects::{DeletedFilter, KeyName};
+use ozone_common::admission::{Limits, Permit};
 use ozone_proto::undelete::{DeletedEntry, Progress};
 
 use super::browse::directory_prefix;
 use super::replies::undelete::{Deleted, DeletedEntries, Undeleted};
 use super::{ApiError, Call, PAGE, Result, key_name};
 
-/// Most entries that one listing sums up.
-const MAX_SUMMED: usize = 50_000;
+/// Most entries that one listing sums up, or that one change takes.
+const MAX_ENTRIES: usize = 50_000;
+/// The restores and purges of all visitors. Each holds its entries in memory.
+pub(crate) const UNDELETES: Limits = Limits {
+    capacity: 4,
+    queue: 64,
+    wait: Duration::from_secs(30),
+};
 
 pub(super) async fn list(call: Call) -> Result<DeletedEntries> {
     let (client, name) = (call.client().await?, key_name(call.text("path")));
@@ -23,14 +31,11 @@ pub(super) async fn list(call: Call) -> Result<DeletedEntries> {
     loop {
         let page = client
             .objects()
-            .list_deleted(KeyName { key, ..name }, after)
+            .list_deleted(KeyName { key, ..name }, prefix, after)
             .await?;
         for entry in page.entries.iter().filter(|it| !it.is_back) {
             let path = String::from_utf8_lossy(&entry.path);
-            let Some(rest) = path
-                .strip_prefix(key)
-                .filter(|it| !it.is_empty() && it.starts_with(prefix))
-            else {
+            let Some(rest) = path.strip_prefix(key).filter(|it| !it.is_empty()) else {
                 continue;
             };
             let (first, below) = rest.split_once('/').unzip();
@@ -46,7 +51,7 @@ pub(super) async fn list(call: Call) -> Result<DeletedEntries> {
             }
         }
         (after, summed) = (page.next, summed + page.entries.len());
-        if after.is_empty() || summed >= MAX_SUMMED || directories.len() + files.len() >= PAGE {
+        if after.is_empty() || summed >= MAX_ENTRIES || directories.len() + files.len() >= PAGE {
             return Ok(DeletedEntries {
                 entries: directories.into_values().chain(files).collect(),
                 is_complete: after.is_empty(),
@@ -66,6 +71,15 @@ fn of_file(name: &str, entry: &DeletedEntry) -> Deleted {
     }
 }
 
+async fn turn(call: &Call) -> Result<Permit> {
+    let turn = call
+        .app
+        .undeletes
+        .acquire(call.visitor.name().unwrap_or_default(), 1);
+    turn.await
+        .map_err(|_| ApiError::unavailable("too many restores wait: try again"))
+}
+
 /// Returns the filter for `id`, and the entries that match it.
 async fn find(
     objects: &Objects,
@@ -79,7 +93,12 @@ async fn find(
             .map_err(ApiError::invalid)?,
         since_ms: None,
     };
-    let mut entries = objects.all_deleted(name).await?;
+    let mut entries = objects.all_deleted(name, MAX_ENTRIES).await?;
+    if entries.len() > MAX_ENTRIES {
+        return Err(ApiError::invalid(format!(
+            "over {MAX_ENTRIES} names are kept there: run `ozone undelete`"
+        )));
+    }
     filter.apply(name.key, &mut entries);
     match entries.is_empty() {
         true => Err(ApiError::new(
@@ -91,11 +110,13 @@ async fn find(
 }
 
 pub(super) async fn restore(
-    objects: &Objects,
+    call: &Call,
     name: KeyName<'_>,
     id: Option<&str>,
     to: &str,
 ) -> Result<Undeleted> {
+    let (client, _turn) = (call.client().await?, turn(call).await?);
+    let objects = client.objects();
     let (filter, entries) = find(objects, name, id).await?;
     let choice = filter.choose(name.key, entries, !to.is_empty());
     let mut sum = Undeleted {
@@ -108,11 +129,9 @@ pub(super) async fn restore(
     Ok(sum)
 }
 
-pub(super) async fn purge(
-    objects: &Objects,
-    name: KeyName<'_>,
-    id: Option<&str>,
-) -> Result<Undeleted> {
+pub(super) async fn purge(call: &Call, name: KeyName<'_>, id: Option<&str>) -> Result<Undeleted> {
+    let (client, _turn) = (call.client().await?, turn(call).await?);
+    let objects = client.objects();
     let (entries, mut sum) = (find(objects, name, id).await?.1, Undeleted::default());
     objects
         .purge_deleted(name, &entries, |it| add(&mut sum, &it))

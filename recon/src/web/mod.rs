@@ -19,6 +19,7 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use ozone_common::admission::Admission;
 use ozone_common::audit::AuditLog;
 use ozone_common::config::{Config, HostPort};
 use ozone_common::http::Peer;
@@ -86,6 +87,7 @@ pub(crate) struct App {
     pub(crate) flows: Flows,
     pub(crate) sign_outs: Arc<SignOuts>,
     pub(crate) shares: api::RecentShares,
+    pub(crate) undeletes: Admission,
     pub(crate) audit: Option<AuditLog>,
 }
 

@@ -16,11 +16,12 @@ use ozone_client::ClientError;
 use ozone_client::journal::{JournalReader, Selection, Start, TreeReader};
 use ozone_client::model::events::{self, Dialect, Source};
 use ozone_client::wire::journal::JournalEntry;
-use ozone_common::admission::{Limits, Permit};
+use ozone_common::admission::{Admission, Limits, Permit};
 use ozone_common::gateway::Shutdown;
 use ozone_common::request;
 use s3s::{Body, S3ErrorCode, S3Request, S3Response, S3Result, s3_error};
 use serde_json::json;
+use tokio::sync::mpsc;
 
 use crate::auth::region::REGION;
 use crate::error::{error_with_message, to_s3_error};
@@ -47,6 +48,9 @@ const MAX_PING: u64 = 60;
 const CHUNK_BYTES: usize = 32 << 10;
 /// Pause after a request that has reached no leader.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How long a client may leave its lines unread while no other stream could begin.
+const STALL: Duration = Duration::from_secs(10);
+const STALLED: &str = "the client has stopped reading, and others wait for its place";
 const GAP: &str = "events are lost: list the bucket to find the changes";
 
 /// Whether the request is ListenBucketNotification, or its form for all buckets.
@@ -157,7 +161,7 @@ impl Gateway {
             _place: place,
         };
         let shutdown = request.extensions.get::<Shutdown>().cloned();
-        let chunks = listener.chunks(shutdown.unwrap_or_default());
+        let chunks = listener.chunks(shutdown.unwrap_or_default(), self.streams.clone());
         let frames = StreamBody::new(chunks.map(|chunk| chunk.map(Frame::data)));
         let mut response = S3Response::new(Body::http_body_unsync(frames));
         let headers = &mut response.headers;
@@ -174,6 +178,7 @@ impl Listener {
     fn chunks(
         self,
         shutdown: Shutdown,
+        streams: Admission,
     ) -> impl Stream<Item = std::io::Result<Bytes>> + Send + use<> {
         let ping = self.wanted.ping;
         let context = request::current_context();
@@ -195,6 +200,7 @@ impl Listener {
                 })
             }
         });
+        let lines = until_stalled(lines, STALL, move || streams.free() == 0);
         let with_blanks = stream::unfold(Box::pin(lines), move |mut lines| async move {
             let chunk = tokio::time::timeout(ping, lines.next()).await;
             Some((Ok(chunk.unwrap_or(Some(Bytes::from_static(b" ")))?), lines))
@@ -273,6 +279,39 @@ impl Listener {
     }
 }
 
+/// Reads `lines` in a task, because the body of a blocked connection is not polled. The task drops them, and so frees their
+/// place, if the client has not read for `limit` and the gateway `is_full`.
+fn until_stalled(
+    lines: impl Stream<Item = Bytes> + Send + 'static,
+    limit: Duration,
+    is_full: impl Fn() -> bool + Send + 'static,
+) -> impl Stream<Item = Bytes> + Send {
+    // The second slot is for the last line.
+    let (sender, receiver) = mpsc::channel(2);
+    tokio::spawn(async move {
+        let Ok(last) = sender.reserve().await else {
+            return;
+        };
+        let mut lines = Box::pin(lines);
+        loop {
+            let slot = match tokio::time::timeout(limit, sender.reserve()).await {
+                Ok(Ok(slot)) => slot,
+                Ok(Err(_)) => return,
+                Err(_) if is_full() => return last.send(last_line(STALLED)),
+                Err(_) => continue,
+            };
+            tokio::select! {
+                next = lines.next() => match next {
+                    Some(next) => slot.send(next),
+                    None => return,
+                },
+                () = sender.closed() => return,
+            }
+        }
+    });
+    tokio_stream::wrappers::ReceiverStream::new(receiver)
+}
+
 /// MinIO's client for Go reports a line with `Err` as an error.
 fn last_line(reason: &str) -> Bytes {
     format!("{}\n", json!({ "Records": [], "Err": reason })).into()
@@ -281,6 +320,20 @@ fn last_line(reason: &str) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_client_that_stops_reading_loses_its_place_only_while_the_gateway_is_full() {
+        let (place, freed) = tokio::sync::oneshot::channel::<()>();
+        let endless = stream::repeat_with(move || Bytes::from(format!("{}", place.is_closed())));
+        let checks = std::sync::atomic::AtomicUsize::new(0);
+        let is_full = move || checks.fetch_add(1, std::sync::atomic::Ordering::Relaxed) == 3;
+        let lines = until_stalled(endless, Duration::from_millis(1), is_full);
+        assert!(freed.await.is_err());
+        assert_eq!(
+            lines.collect::<Vec<_>>().await,
+            [Bytes::from("false"), last_line(STALLED)]
+        );
+    }
 
     #[test]
     fn a_stream_that_could_never_send_an_event_is_refused() {

@@ -54,6 +54,11 @@ fn the_data_of_release_0_5_opens_unchanged_and_takes_writes() {
     assert_opens(unpack("0.5.0", 5), "0.5.0");
 }
 
+#[test]
+fn the_data_of_release_0_6_opens_unchanged_and_takes_writes() {
+    assert_opens(unpack("0.6.0", 5), "0.6.0");
+}
+
 /// A cluster of OM layout 7, which releases 0.4.0 and 0.5.0 have upgraded.
 #[test]
 fn older_data_opens_once_each_release_has_upgraded_it() {

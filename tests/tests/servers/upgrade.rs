@@ -257,6 +257,24 @@ fn assert_classes_are_refused(cluster: &Daemons) {
     }
 }
 
+/// A mount of the previous release never says that it has finished a file.
+fn assert_old_mount_has_history_and_undelete(cluster: &mut Daemons, old: &Path, bucket: &Path) {
+    cluster.succeed(&["sh", "bucket", "update", "--undelete", "1d", "s3v/bucket"]);
+    cluster.stop(Daemon::Mount);
+    cluster.set_binary(Some(old.to_owned()));
+    cluster.start_one(Daemon::Mount);
+    cluster.set_binary(None);
+    write_durably(&bucket.join("late"), &content(1)).unwrap();
+    wait_for(TIMEOUT, || {
+        let history = cluster.succeed(&["history", "--json", "s3v/bucket/late"]);
+        let is_announced = history.contains(r#""operation":"write""#);
+        is_announced.then_some(()).ok_or(history)
+    });
+    fs::remove_file(bucket.join("late")).unwrap();
+    cluster.succeed(&["undelete", "s3v/bucket/late"]);
+    assert!(fs::read(bucket.join("late")).unwrap() == content(1));
+}
+
 /// Kills and restarts the servers of one host.
 fn restart_host(cluster: &mut Scms, n: usize, load: &Load) {
     cluster.kill9(n);
@@ -322,6 +340,8 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
     );
     log.sync_all().unwrap();
     drop(log);
+
+    assert_old_mount_has_history_and_undelete(&mut cluster.daemons, &old, &bucket);
 
     let om = Daemon::OmNode(2);
     cluster.daemons.set_binary(Some(old));

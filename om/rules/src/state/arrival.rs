@@ -28,6 +28,7 @@ pub fn record(apply: &Apply<'_>, row: &mut InodeRow) {
 /// metadata if the edit `empties` the file.
 pub fn record_edit(apply: &Apply<'_>, row: &mut InodeRow, empties: bool) {
     record(apply, row);
+    row.is_remnant = false;
     // The digest is bound to its data version.
     row.metadata
         .retain(|pair| pair.key == etag::KEY || !(empties || pair.describes_content()));

@@ -62,7 +62,6 @@ pub(crate) async fn truncate(request: &SetAttrRequest, steps: &mut Steps<'_>) ->
     let (Some(size), Some(location)) = (request.size, &request.r#ref) else {
         return Ok(());
     };
-    let mut is_first = true;
     loop {
         let target = location.clone();
         let first = leader.read_cached(move |rows| match find_file(rows, &target) {
@@ -71,20 +70,19 @@ pub(crate) async fn truncate(request: &SetAttrRequest, steps: &mut Steps<'_>) ->
             Err(refusal) if refusal.is_refusal() => Ok(None),
             Err(fault) => Err(fault),
         });
-        // The request itself would keep the rest of an emptied file as if that were its content.
-        let Some(first) = first.await?.or((size == 0 && !is_first).then_some(0)) else {
+        let Some(first) = first.await? else {
             return Ok(());
         };
         let step = SetAttrRequest {
             r#ref: Some(location.clone()),
             size: Some(first),
-            is_first_step: Some(std::mem::take(&mut is_first) && size == 0),
+            is_emptying: size == 0,
             locking_session: request.locking_session,
             fencing_token: request.fencing_token,
             ..Default::default()
         };
         let is_applied = steps.run(Body::SetAttr(step)).await?;
-        if !is_applied || first == 0 {
+        if !is_applied {
             return Ok(());
         }
     }

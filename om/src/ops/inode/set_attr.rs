@@ -161,7 +161,7 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
     check_expected_owner(request, &found.row)?;
     if request
         .size
-        .is_some_and(|it| request.is_first_step.unwrap_or(it == 0))
+        .is_some_and(|it| it == 0 || request.is_emptying)
         && !request.accessed
     {
         keep_content(apply, location, &found)?;
@@ -221,6 +221,7 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
     }
     if let Some(size) = request.size {
         resize(apply, dir, &found.slot, &mut row, size)?;
+        row.is_remnant = request.is_emptying && apply.command.layout.has(Feature::Undelete);
         implied::keep_parent(apply, dir, &found.slot)?;
     }
     if request.mode.or(request.uid).or(request.gid).is_some() || item_count(request) > 0 {
@@ -241,7 +242,8 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
 /// Precedes the truncation to nothing with which `cp` and `>` replace a file: keeps a copy that shares its blocks.
 fn keep_content(apply: &mut Apply<'_>, location: &InodeRef, found: &StoredInode) -> Result<()> {
     let (root, old) = (namespace::dir_of(location.dir.as_ref())?, &found.row);
-    if old.kind() != InodeKind::File || old.size == 0 {
+    // An earlier step has kept the whole content, perhaps under another leader.
+    if old.kind() != InodeKind::File || old.size == 0 || old.is_remnant {
         return Ok(());
     }
     let Some((parent, name)) = links::current_name(apply, location, found)? else {

@@ -91,14 +91,8 @@ impl Ancestry {
     }
 
     fn add_markers(&mut self, rows: &impl Rows, root: &DirRef, ids: &[u64]) -> Result<bool> {
-        for id in ids.iter().copied().map(ObjectId) {
-            let found = match tables::ORPHAN.get(rows, &InodeKey::of(root, id))? {
-                Some(orphan) => orphan.inode,
-                None => {
-                    locations::find_file_in(rows, root.volume(), FileId::new(root.bucket(), id))?
-                        .map(|it| it.row)
-                }
-            };
+        for id in ids.iter().filter(|it| **it != 0) {
+            let found = find_marker(rows, root, *id)?;
             let Some(marker) = found else {
                 return Ok(false);
             };
@@ -109,4 +103,15 @@ impl Ancestry {
         }
         Ok(true)
     }
+}
+
+/// Returns the marker `id` of an object store, which may be live or kept.
+pub(super) fn find_marker(rows: &impl Rows, root: &DirRef, id: u64) -> Result<Option<InodeRow>> {
+    let file = FileId::new(root.bucket(), ObjectId(id));
+    Ok(
+        match tables::ORPHAN.get(rows, &InodeKey::of(root, file.object))? {
+            Some(orphan) => orphan.inode,
+            None => locations::find_file_in(rows, root.volume(), file)?.map(|it| it.row),
+        },
+    )
 }

@@ -71,9 +71,9 @@ pub fn list(
         }
     }
     let path = normalized(&root, &request.path);
-    let below = prefix_below(&path);
-    let own =
-        (below != path && request.after.is_empty()).then(|| KeptFileKey::of_path(&root, &path));
+    let below = [&prefix_below(&path), request.prefix.as_bytes()].concat();
+    let has_own = below != path && request.after.is_empty() && request.prefix.is_empty();
+    let own = has_own.then(|| KeptFileKey::of_path(&root, &path));
     let mut viewer = principal.map(|principal| Viewer {
         principal,
         root: &root,

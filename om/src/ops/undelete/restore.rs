@@ -17,7 +17,7 @@ use ozone_proto::undelete::{UndeleteRequest, UndeleteResponse};
 use ozone_proto::version::VersionId;
 use ozone_tables::{FileId, InodeKey, KeptFileKey};
 
-use super::ancestry::Ancestry;
+use super::ancestry::{Ancestry, find_marker};
 use super::{Stop, check_count, for_each, normalized, prefix_below, skip};
 use crate::access::controls::Controls;
 use crate::access::kept_files::FormerName;
@@ -33,7 +33,7 @@ use crate::ops::quota::set_property::{limit_bucket, store_directory_quota};
 use crate::state::apply::Apply;
 use crate::state::content::packing_queue;
 use crate::state::content::write_lease::WriteLease;
-use crate::state::namespace::{self, bucket_layout, kept_files, markers, versions};
+use crate::state::namespace::{self, bucket_layout, kept_files, markers, prefixes, versions};
 use crate::state::target::Target;
 use crate::state::{journal, limits, mirror};
 use crate::store::layout_version::Feature;
@@ -151,10 +151,10 @@ impl Restore<'_> {
         let path = self.destination(&key.path.0);
         let (dir, name) = match root.is_object_store() {
             true => {
-                self.restore_markers(apply, &path, entry)?;
+                self.restore_markers(apply, &path, (entry, &row))?;
                 (root, &path[..])
             }
-            false => self.restore_parents(apply, (&key.path.0, &path), ancestry)?,
+            false => self.restore_parents(apply, (&key.path.0, &path), (entry, &row), ancestry)?,
         };
         if namespace::is_dir(&row) {
             let is_missing = namespace::subdirectory_id(apply, &dir, name)?.is_none();
@@ -245,6 +245,7 @@ impl Restore<'_> {
         &mut self,
         apply: &mut Apply<'_>,
         (former, path): (&[u8], &'p [u8]),
+        (entry, row): (&KeptFileRow, &InodeRow),
         ancestry: &Ancestry,
     ) -> Result<(DirRef, &'p [u8]), Stop> {
         let depth = |path: &[u8]| path.iter().filter(|it| **it == b'/').count();
@@ -261,8 +262,18 @@ impl Restore<'_> {
                 .filter(|_| at >= above_top && ancestry.has_depth(depth_before));
             let deleted = counterpart.and_then(|it| ancestry.entries[it].as_ref());
             dir.parent_id = match (namespace::subdirectory_id(apply, &dir, name)?, counterpart) {
-                (Some(id), Some(it)) if deleted.is_some() => {
-                    check_successor(apply, (&dir, name), &ancestry.directories[it])?;
+                (Some(id), Some(it)) => {
+                    check_successor(
+                        apply,
+                        (&dir, name),
+                        Former::Known(&ancestry.directories[it]),
+                    )?;
+                    id
+                }
+                (Some(id), None)
+                    if at >= above_top && at + 1 == depth_now && id != entry.parent_id =>
+                {
+                    check_successor(apply, (&dir, name), Former::Above(row))?;
                     id
                 }
                 (Some(id), _) => id,
@@ -285,34 +296,92 @@ impl Restore<'_> {
         Ok((dir, last))
     }
 
-    /// Brings back the markers that have protected a key of an object store.
+    /// Gives a key of an object store the markers that have protected it, or copies of them.
     fn restore_markers(
         &self,
         apply: &mut Apply<'_>,
         path: &[u8],
-        entry: &KeptFileRow,
+        (entry, row): (&KeptFileRow, &InodeRow),
     ) -> Result<(), Stop> {
         let root = &self.root;
-        if entry.markers.is_empty() || self.to.is_some() {
-            return Ok(());
-        }
-        for prefix in markers::prefixes(markers::above(path)) {
+        let above_top = self
+            .to
+            .as_deref()
+            .map_or(0, |to| markers::prefixes(markers::above(to)).count());
+        let all = Vec::from_iter(markers::prefixes(markers::above(path)).skip(above_top));
+        // The old and the new path have their last directories in common.
+        let ids = entry.markers.iter().rev();
+        for (prefix, id) in all.into_iter().rev().zip(ids).rev().filter(|it| *it.1 != 0) {
+            let marker = find_marker(apply, root, *id)?;
+            let former = marker.as_ref().map_or(Former::Above(row), Former::Known);
+            if namespace::entry(apply, root, prefix)?.is_some() {
+                check_successor(apply, (root, prefix), former)?;
+                continue;
+            }
             let kept =
                 tables::KEPT_FILE.scan(apply, &KeptFileKey::of_path(root, prefix), usize::MAX)?;
-            if let Some((key, marker)) = kept
-                .iter()
-                .find(|it| entry.markers.contains(&it.1.object_id))
-            {
-                let row = kept_files::inode(apply, root, marker)?;
-                if namespace::entry(apply, root, prefix)?.is_some() {
-                    check_successor(apply, (root, prefix), &row)?;
-                    continue;
+            match (kept.iter().find(|it| it.1.object_id == *id), &marker) {
+                (Some((key, kept)), Some(marker)) => {
+                    check_name(apply, (root, prefix)).map_err(skip)?;
+                    self.revive(apply, (root, prefix), (key, kept), marker)?;
                 }
-                check_name(apply, (root, prefix)).map_err(skip)?;
-                self.revive(apply, (root, prefix), (key, marker), &row)?;
+                _ => self.copy_marker(apply, prefix, former)?,
             }
         }
         Ok(())
+    }
+
+    /// Creates the marker `prefix` with the rights of `former`, unless that would put other keys under them.
+    fn copy_marker(
+        &self,
+        apply: &mut Apply<'_>,
+        prefix: &[u8],
+        former: Former<'_>,
+    ) -> Result<(), Stop> {
+        let root = &self.root;
+        if prefixes::has_names(apply, root, prefix, None)? {
+            let prefix = String::from_utf8_lossy(prefix);
+            let message = format!("the directory {prefix} is no longer private: use --to");
+            return match former.is_open() {
+                true => Ok(()),
+                false => Err(skip(OmError::refused(Status::PermissionDenied, message))),
+            };
+        }
+        check_name(apply, (root, prefix)).map_err(skip)?;
+        let caller = &apply.command.caller;
+        let rights = match former {
+            Former::Known(marker) => marker.clone(),
+            Former::Above(_) => InodeRow {
+                mode: 0o700,
+                uid: caller.uid,
+                gid: caller.gid,
+                owner: caller.user.clone(),
+                ..InodeRow::default()
+            },
+        };
+        let now = apply.time_ns;
+        let row = InodeRow {
+            version: namespace::ROW_VERSION,
+            object_id: apply.next_id()?,
+            kind: InodeKind::File.into(),
+            nlink: 1,
+            mode: rights.mode,
+            uid: rights.uid,
+            gid: rights.gid,
+            owner: rights.owner,
+            acls: rights.acls,
+            xattrs: rights.xattrs,
+            follows_parent: rights.follows_parent,
+            kept: rights.kept,
+            update_id: apply.index,
+            data_version: apply.index,
+            atime_ns: now,
+            btime_ns: now,
+            ctime_ns: now,
+            mtime_ns: now,
+            ..InodeRow::default()
+        };
+        self.install(apply, (root, prefix), row)
     }
 
     /// Returns the id of the copy.
@@ -361,13 +430,6 @@ impl Restore<'_> {
     ) -> Result<(), Stop> {
         markers::check_claim(apply, dir, name, kept).map_err(skip)?;
         let mut row = self.take(apply, name, key, kept)?;
-        Controls::of(&self.bucket).drop_blocked(&mut row);
-        if apply.command.caller.ordinary {
-            drop_privileges(&mut row);
-        }
-        if self.bucket.object_lock.is_some() && row.kind() == InodeKind::File {
-            row.lock.get_or_insert_default();
-        }
         if row.hsync_client != 0 && WriteLease::find(apply, FileId::of(dir, &row))?.is_none() {
             row.hsync_client = 0;
         }
@@ -377,6 +439,23 @@ impl Restore<'_> {
             row.first_object_id = apply.next_id()?;
         }
         row.is_rewritten = false;
+        self.install(apply, (dir, name), row)
+    }
+
+    /// Gives a file its name.
+    fn install(
+        &self,
+        apply: &mut Apply<'_>,
+        (dir, name): Name<'_>,
+        mut row: InodeRow,
+    ) -> Result<(), Stop> {
+        Controls::of(&self.bucket).drop_blocked(&mut row);
+        if apply.command.caller.ordinary {
+            drop_privileges(&mut row);
+        }
+        if self.bucket.object_lock.is_some() && row.kind() == InodeKind::File {
+            row.lock.get_or_insert_default();
+        }
         packing_queue::update_location(apply, dir, name, &row)?;
         if dir.is_object_store() {
             row.has_moved = true;
@@ -486,18 +565,33 @@ fn create_private_directory(apply: &mut Apply<'_>, (dir, name): Name<'_>) -> Res
     Ok(created.ok_or_else(|| refuse::not_found(name))?.object_id)
 }
 
+/// A directory that a kept file has been in.
+#[derive(Clone, Copy)]
+enum Former<'a> {
+    Known(&'a InodeRow),
+    /// A forgotten one above this file. It counts as private, and as its owner's.
+    Above(&'a InodeRow),
+}
+
+impl Former<'_> {
+    fn is_open(self) -> bool {
+        matches!(self, Self::Known(row) if row.mode & 0o005 == 0o005)
+    }
+}
+
 /// Refuses the directory `name` as the successor of the private directory `former`, if a third user owns it. Bob could
-/// otherwise create the deleted directory of Ann, and wait for her files.
+/// otherwise take the name of Ann's deleted or renamed directory, and wait for her files.
 fn check_successor(
     apply: &Apply<'_>,
     (dir, name): Name<'_>,
-    former: &InodeRow,
+    former: Former<'_>,
 ) -> Result<(), Stop> {
     let Some(live) = namespace::entry(apply, dir, name)? else {
         return Ok(());
     };
-    let is_trusted = [&former.owner, &apply.command.caller.user].contains(&&live.row.owner);
-    if is_trusted || former.mode & 0o005 == 0o005 {
+    let (Former::Known(row) | Former::Above(row)) = former;
+    let is_trusted = [&row.owner, &apply.command.caller.user].contains(&&live.row.owner);
+    if is_trusted || former.is_open() {
         return Ok(());
     }
     let (name, owner) = (String::from_utf8_lossy(name), &live.row.owner);

@@ -157,30 +157,30 @@ pub fn add(
     Ok(true)
 }
 
-/// Returns the ids of the directories that protect the key `row`, also after they have moved or gone. A recursive deletion
-/// by S3 removes them before their keys.
+/// Returns the id of the directory that protects the key `row` at each prefix, or 0. It counts also after it has moved or
+/// gone: a recursive deletion by S3 removes it before its keys.
 fn markers_above(
     rows: &impl Rows,
     (root, key): (&DirRef, &[u8]),
     row: &InodeRow,
 ) -> Result<Vec<u64>> {
-    let mut ids = Vec::new();
-    for prefix in markers::prefixes(markers::above(key)) {
+    let marker_at = |prefix| {
         if let Some(live) = markers::directory(rows, root, prefix)? {
-            ids.push(live.object_id);
-            continue;
+            return Ok(live.object_id);
         }
         let of_prefix = KeptFileKey::of_path(root, prefix);
         for (_, entry) in tables::KEPT_FILE.scan(rows, &of_prefix, MAX_PER_PATH)? {
             if entry.deleted_ms.cast_unsigned() >= row.btime_ns / 1_000_000
                 && markers::is_directory(prefix, &inode(rows, root, &entry)?)
             {
-                ids.push(entry.object_id);
-                break;
+                return Ok(entry.object_id);
             }
         }
-    }
-    Ok(ids)
+        Ok(0)
+    };
+    markers::prefixes(markers::above(key))
+        .map(marker_at)
+        .collect()
 }
 
 /// Precedes the removal of the directory `name`, whose inode is `row`. It asks `has_entries` only if it is kept.

@@ -48,6 +48,7 @@ pub(super) fn create(
         encryption: source.encryption.clone(),
         public_access_block: source.public_access_block,
         ownership: source.ownership,
+        undelete: source.undelete,
         // A larger journal needs an administrator.
         journal: source.journal.map(|it| Journal {
             max_bytes: it.max_bytes.min(Journal::in_effect(None, false).max_bytes),
