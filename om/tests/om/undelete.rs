@@ -674,3 +674,30 @@ fn a_prefix_narrows_a_listing_down_to_the_names_that_begin_with_it() {
         );
     });
 }
+
+#[test]
+fn a_tree_does_not_hide_the_file_that_has_taken_its_name() {
+    in_both_layouts(|mut it| {
+        it.make(ANN, "w/", 0o755);
+        it.chmod("w/", 0o2775);
+        it.make(ANN, "w/f", 0o644);
+        it.delete("w/f");
+        it.delete("w/");
+        it.make(ANN, "w", 0o644);
+        assert_eq!(it.undelete(ANN, "w", ""), (0, 2));
+        assert_eq!(it.undelete(ANN, "w", "v"), (2, 0));
+        assert_eq!(it.row("v/").mode, 0o2775);
+    });
+}
+
+#[test]
+fn keys_of_s3_come_back_beside_the_key_with_the_name_of_their_prefix() {
+    let mut it = Rig::new(true);
+    for key in ["a", "a/b"] {
+        it.make(ANN, key, 0o644);
+    }
+    for key in ["a", "a/b"] {
+        it.delete(key);
+    }
+    assert_eq!(it.undelete(ANN, "a", ""), (2, 0));
+}

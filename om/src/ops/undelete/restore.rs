@@ -151,6 +151,7 @@ impl Restore<'_> {
         let path = self.destination(&key.path.0);
         let (dir, name) = match root.is_object_store() {
             true => {
+                self.check_hides_no_key(apply, &path, (entry, &row))?;
                 self.restore_markers(apply, &path, (entry, &row))?;
                 (root, &path[..])
             }
@@ -294,6 +295,30 @@ impl Restore<'_> {
             }
         }
         Ok((dir, last))
+    }
+
+    /// Refuses a path whose directory would hide a key of that name from mounts. S3 may have both `a` and `a/b`, so an older
+    /// key is no obstacle for the keys that no mount has created a directory for.
+    fn check_hides_no_key(
+        &self,
+        apply: &Apply<'_>,
+        path: &[u8],
+        (entry, row): (&KeptFileRow, &InodeRow),
+    ) -> Result<(), Stop> {
+        let has_directory =
+            markers::is_directory(path, row) || entry.markers.iter().any(|it| *it != 0);
+        for prefix in markers::prefixes(path) {
+            let name = markers::above(prefix);
+            if let Some(live) = namespace::child(apply, &self.root, name)?
+                && (has_directory
+                    || self.to.is_some()
+                    || live.row.btime_ns / 1_000_000 > entry.deleted_ms.cast_unsigned())
+                && !prefixes::has_names(apply, &self.root, prefix, None)?
+            {
+                return Err(skip(taken(name)));
+            }
+        }
+        Ok(())
     }
 
     /// Gives a key of an object store the markers that have protected it, or copies of them.
@@ -450,7 +475,7 @@ impl Restore<'_> {
         mut row: InodeRow,
     ) -> Result<(), Stop> {
         Controls::of(&self.bucket).drop_blocked(&mut row);
-        if apply.command.caller.ordinary {
+        if apply.command.caller.ordinary && !markers::is_directory(name, &row) {
             drop_privileges(&mut row);
         }
         if self.bucket.object_lock.is_some() && row.kind() == InodeKind::File {
@@ -542,11 +567,15 @@ fn check_name(apply: &Apply<'_>, (dir, name): Name<'_>) -> Result<()> {
         && versions::find(apply, dir, name, VersionId::Null)?
             .is_some_and(|it| !it.row.is_delete_marker());
     if has_null_version || namespace::entry(apply, dir, name)?.is_some() {
-        let name = String::from_utf8_lossy(name);
-        let message = format!("{name} exists: choose another path with --to");
-        return Err(OmError::refused(Status::FileAlreadyExists, message));
+        return Err(taken(name));
     }
     Ok(())
+}
+
+fn taken(name: &[u8]) -> OmError {
+    let name = String::from_utf8_lossy(name);
+    let message = format!("{name} exists: choose another path with --to");
+    OmError::refused(Status::FileAlreadyExists, message)
 }
 
 /// Stands in for a directory whose rights are unknown, and returns its id.
@@ -595,6 +624,8 @@ fn check_successor(
         return Ok(());
     }
     let (name, owner) = (String::from_utf8_lossy(name), &live.row.owner);
-    let message = format!("the private directory {name} now belongs to {owner}: use --to");
+    let message = format!(
+        "the private directory {name} now belongs to {owner}: name this file itself, with --to"
+    );
     Err(skip(OmError::refused(Status::PermissionDenied, message)))
 }
