@@ -110,7 +110,7 @@ fn all_rows_are_measured_over_a_delayed_link() {
         words.filter_map(|word| word.parse().ok()).collect()
     };
     assert!(figures(header, "network")[0] >= 0.4, "{text}");
-    assert_eq!(rates.lines().skip(1).count(), 54, "{text}");
+    assert_eq!(rates.lines().skip(1).count(), 60, "{text}");
     assert!(figures(rates, "idle: wake-ups a second")[0] > 0.0, "{text}");
     let [_, _, cpu, _, client_kib, all_kib] = figures(resources, "stream: write, MiB")[..] else {
         panic!("{text}");
@@ -145,6 +145,7 @@ fn all_rows_are_measured_over_a_delayed_link() {
         "{text}"
     );
     assert_eq!(figures(goals, "neighbour: remove").len(), 2, "{text}");
+    assert_eq!(figures(goals, "undelete: remove").len(), 2, "{text}");
     assert_clean(dir.path());
 }
 
