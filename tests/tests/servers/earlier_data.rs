@@ -122,7 +122,8 @@ fn assert_opens(mut cluster: Cluster, name: &str) -> Cluster {
 
     cluster.restart();
     assert_unchanged();
-    let status = cluster.ozone(&["admin", "upgrade", "status", "--json"]);
+    let site = format!("--conf={}/conf/ozone-site.xml", cluster.dir().display());
+    let status = cluster.ozone(&[&site, "admin", "upgrade", "status", "--json"]);
     let status: serde_json::Value = serde_json::from_slice(&status.stdout).unwrap();
     if status["state"] != "FINALIZED" {
         let doctor = cluster.doctor();
