@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::namespace::{BucketRow, DirRef, InodeRef, InodeRow};
+use crate::namespace::{BucketRow, DirRef, InodeRef, InodeRow, KeptFileRow};
 
 macro_rules! id {
     ($(#[$doc:meta])* $name:ident) => {
@@ -129,6 +129,16 @@ impl InodeRef {
 }
 
 impl InodeRow {
+    /// Returns the time of its creation, in ms since the epoch.
+    pub fn birth_ms(&self) -> u64 {
+        self.btime_ns / 1_000_000
+    }
+
+    /// Whether it was created no later than the file of `entry` was deleted.
+    pub fn predates(&self, entry: &KeptFileRow) -> bool {
+        self.birth_ms() <= entry.deleted_ms.cast_unsigned()
+    }
+
     /// Whether both inodes have the same owner, group, mode, ACLs and extended attributes.
     pub fn has_rights_of(&self, other: &Self) -> bool {
         (self.mode, self.uid, self.gid) == (other.mode, other.uid, other.gid)

@@ -330,7 +330,7 @@ pub(super) async fn keys(call: Call) -> Result<ContainerKeys> {
                 blocks: BlocksByVersion {
                     first: locals.into_iter().map(block).collect(),
                 },
-                creation_time: row.btime_ns / 1_000_000,
+                creation_time: row.birth_ms(),
                 modification_time: row.mtime_ns / 1_000_000,
             });
         }

@@ -41,7 +41,7 @@ fn inode_info(name: &str, inode: Option<&InodeRow>) -> InodeInfo {
     let acls: Vec<_> = inode.native_acl().iter().map(ToString::to_string).collect();
     InodeInfo {
         name: name.to_owned(),
-        creation_time: inode.btime_ns / 1_000_000,
+        creation_time: inode.birth_ms(),
         modification_time: inode.mtime_ns / 1_000_000,
         owner: inode.owner,
         acls,

@@ -310,9 +310,7 @@ impl Restore<'_> {
         for prefix in markers::prefixes(path) {
             let name = markers::above(prefix);
             if let Some(live) = namespace::child(apply, &self.root, name)?
-                && (has_directory
-                    || self.to.is_some()
-                    || live.row.btime_ns / 1_000_000 > entry.deleted_ms.cast_unsigned())
+                && (has_directory || self.to.is_some() || !live.row.predates(entry))
                 && !prefixes::has_names(apply, &self.root, prefix, None)?
             {
                 return Err(skip(taken(name)));

@@ -327,7 +327,5 @@ fn created_ms(row: &InodeRow) -> u64 {
         Some(version) => version.time_ms,
         None => row.mtime_ns.min(row.ctime_ns) / 1_000_000,
     };
-    modified_ms
-        .max(row.btime_ns / 1_000_000)
-        .max(row.arrival_ms)
+    modified_ms.max(row.birth_ms()).max(row.arrival_ms)
 }

@@ -170,9 +170,7 @@ fn markers_above(
         }
         let of_prefix = KeptFileKey::of_path(root, prefix);
         for (_, entry) in tables::KEPT_FILE.scan(rows, &of_prefix, MAX_PER_PATH)? {
-            if entry.deleted_ms.cast_unsigned() >= row.btime_ns / 1_000_000
-                && markers::is_directory(prefix, &inode(rows, root, &entry)?)
-            {
+            if row.predates(&entry) && markers::is_directory(prefix, &inode(rows, root, &entry)?) {
                 return Ok(entry.object_id);
             }
         }

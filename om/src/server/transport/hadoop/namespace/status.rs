@@ -55,7 +55,7 @@ pub(super) fn light(bucket: &KeyArgs, key: String, entry: Entry) -> OzoneFileSta
         basic_key_info: Some(BasicKeyInfo {
             key_name: Some(key),
             data_size: Some(row.size),
-            creation_time: Some(row.btime_ns / NS_PER_MS),
+            creation_time: Some(row.birth_ms()),
             modification_time: Some(row.mtime_ns / NS_PER_MS),
             r#type: Some(redundancy.kind().into()),
             factor: Some(redundancy.factor().into()),
