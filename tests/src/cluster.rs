@@ -238,7 +238,7 @@ impl Cluster {
 
     /// Ends a test that has destroyed the only copy of some data. The final fsck must report that.
     pub fn end_with_lost_data(&mut self) {
-        let site = self.dir.join("conf/ozone-site.xml").display().to_string();
+        let site = self.site_file().display().to_string();
         let fsck = self.ozone(&["--conf", &site, "admin", "fsck", "--deep", "--settle", "0s"]);
         assert_eq!(fsck.status.code(), Some(2), "{fsck:?}");
         self.kill9();
@@ -293,6 +293,11 @@ impl Cluster {
     /// The data directory.
     pub fn dir(&self) -> &Path {
         &self.dir
+    }
+
+    /// The site file that the cluster writes for its clients.
+    pub fn site_file(&self) -> PathBuf {
+        self.dir.join("conf/ozone-site.xml")
     }
 
     /// A directory for the files of the test, on the local disk.
@@ -425,7 +430,7 @@ impl Drop for Cluster {
         let mut fsck = FsckOutcome::default();
         if let Some(mut running) = self.running.take() {
             if responds(running.child.id()) {
-                fsck = FsckOutcome::of(&self.dir.join("conf/ozone-site.xml"));
+                fsck = FsckOutcome::of(&self.site_file());
             }
             let _ = running.child.kill();
             let _ = running.child.wait();

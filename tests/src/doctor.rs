@@ -55,7 +55,7 @@ impl Cluster {
     /// The doctor of this cluster.
     pub fn doctor(&self) -> Doctor {
         Doctor {
-            site_file: self.dir().join("conf/ozone-site.xml"),
+            site_file: self.site_file(),
         }
     }
 }

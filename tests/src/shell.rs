@@ -29,7 +29,7 @@ impl Cluster {
 
     /// Runs a command with the cluster's site file, asserts success, and returns its stdout.
     pub fn succeed(&self, args: &[&str]) -> String {
-        let site = self.dir().join("conf/ozone-site.xml").display().to_string();
+        let site = self.site_file().display().to_string();
         let output = self.ozone(&[&["--conf", &site], args].concat());
         assert!(output.status.success(), "{args:?}: {output:?}");
         String::from_utf8(output.stdout).expect("text")

@@ -27,7 +27,7 @@ fn only_the_documented_commands_differ_from_apache_ozone() {
     });
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance");
     let (om, ozone) = (cluster.om_address(), binary());
-    let conf = cluster.dir().join("conf/ozone-site.xml");
+    let conf = cluster.site_file();
     let default_fs = format!("fs.defaultFS=ofs://{om}");
     let mut replay = vec![
         "replay.py",

@@ -11,7 +11,7 @@ use ozone_tests::{Cluster, ClusterOptions};
 
 fn command(cluster: &Cluster, here: &Path, line: &str) -> Command {
     let mut command = Command::new(binary());
-    let site = cluster.dir().join("conf/ozone-site.xml");
+    let site = cluster.site_file();
     command.arg("--conf").arg(site).current_dir(here);
     command.args(line.split(' '));
     command

@@ -134,7 +134,7 @@ fn run_in_browser(script: &str, datanodes: u16, user: Option<&str>) -> Cluster {
         hide_file_from(&cluster, user);
     }
     let [access_key, secret] = cluster.create_key(user.unwrap_or("root"));
-    let site = cluster.dir().join("conf/ozone-site.xml");
+    let site = cluster.site_file();
     let printed = output(
         Command::new("node")
             .arg(copy.path().join("test").join(script))

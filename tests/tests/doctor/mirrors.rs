@@ -16,7 +16,7 @@ fn a_mirror_of_either_kind_lags_until_its_snapshot_is_deleted() {
         command
             .envs(minio.env())
             .arg("--conf")
-            .arg(cluster.dir().join("conf/ozone-site.xml"));
+            .arg(cluster.site_file());
         let output = command
             .args(["mirror", "run", &format!("vol/{bucket}"), target])
             .output()

@@ -207,7 +207,7 @@ fn a_closed_container_is_a_mismatch_once_no_file_refers_to_its_blocks() {
     let id = used(&containers)["ContainerID"].clone();
     let closed = std::process::Command::new(ozone_tests::cluster::binary())
         .arg("--conf")
-        .arg(cluster.dir().join("conf/ozone-site.xml"))
+        .arg(cluster.site_file())
         .args(["admin", "container", "close", &id.to_string()])
         .output()
         .unwrap();

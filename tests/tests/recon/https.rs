@@ -179,7 +179,7 @@ fn ozone_up_issues_and_renews_its_own_certificate_for_https() {
         ],
     );
     let ca = cluster.scratch().join("ca.crt");
-    let site = cluster.dir().join("conf/ozone-site.xml");
+    let site = cluster.site_file();
     let root = cluster.ozone(&["--conf", site.to_str().unwrap(), "admin", "cert", "root"]);
     fs::write(&ca, root.stdout).unwrap();
     let words = cluster.summary().iter().flat_map(|line| line.split(' '));

@@ -20,7 +20,7 @@ fn run(scenario: &str, more: &[&str]) {
     // mc takes the secret as a part of a URL.
     s3.secret = "secret-of-the-tests".to_owned();
     cluster.succeed(&["s3", "setsecret", "-u", "root", "-s", &s3.secret]);
-    let site = cluster.dir().join("conf/ozone-site.xml");
+    let site = cluster.site_file();
     let mount = cluster.mountpoint().display().to_string();
     run_on(&s3, &site, scenario, &[&[mount.as_str()], more].concat());
 }

@@ -63,7 +63,7 @@ fn versions_of_all_interfaces_count_for_quotas_and_survive_conversion_snapshots_
     wait_for(Duration::from_secs(300), || {
         block(0).ok_or("the inline version is not packed".to_owned())
     });
-    let site = cluster.dir().join("conf/ozone-site.xml");
+    let site = cluster.site_file();
     let fsck = cluster.ozone(&[
         "--conf",
         site.to_str().unwrap(),

@@ -122,7 +122,7 @@ fn assert_opens(mut cluster: Cluster, name: &str) -> Cluster {
 
     cluster.restart();
     assert_unchanged();
-    let site = format!("--conf={}/conf/ozone-site.xml", cluster.dir().display());
+    let site = format!("--conf={}", cluster.site_file().display());
     let status = cluster.ozone(&[&site, "admin", "upgrade", "status", "--json"]);
     let status: serde_json::Value = serde_json::from_slice(&status.stdout).unwrap();
     if status["state"] != "FINALIZED" {

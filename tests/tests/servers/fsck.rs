@@ -109,7 +109,7 @@ fn every_kind_of_file_is_named_when_its_blocks_are_lost() {
             200
         );
     }
-    let site = cluster.dir().join("conf/ozone-site.xml");
+    let site = cluster.site_file();
     let run = |options: &str, code| {
         let options = format!("--conf {} {options}", site.display());
         report(&cluster.ozone(&fsck(&options)), code)
@@ -345,10 +345,7 @@ fn a_killed_check_resumes_with_its_findings_unless_its_path_was_replaced() {
     let dir = cluster.bucket("vol", "tree");
     write_durably(&dir.join("00-lost"), &bytes(1, SIZE)).unwrap();
     (1..200).for_each(|n| write_durably(&dir.join(format!("{n:03}-small")), b"").unwrap());
-    let (site, state) = (
-        cluster.dir().join("conf/ozone-site.xml"),
-        cluster.dir().join("state"),
-    );
+    let (site, state) = (cluster.site_file(), cluster.dir().join("state"));
     let options = format!(
         "--conf {} --settle=0s --resume {}",
         site.display(),

@@ -36,11 +36,7 @@ impl Drop for Running {
 }
 
 fn site_of(cluster: &Cluster) -> String {
-    cluster
-        .dir()
-        .join("conf/ozone-site.xml")
-        .display()
-        .to_string()
+    cluster.site_file().display().to_string()
 }
 
 /// Gives the program its configuration and environment.

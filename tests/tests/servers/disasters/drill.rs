@@ -131,8 +131,8 @@ fn the_newest_and_an_older_backup_restore_moved_files_and_the_mirror_continues()
         far.mountpoint().join("vol/data"),
     );
     let mirror = format!(
-        "mirror run vol/data vol/data --to-conf {}/conf/ozone-site.xml",
-        far.dir().display()
+        "mirror run vol/data vol/data --to-conf {}",
+        far.site_file().display()
     );
     let write = |n: u64| write_durably(&dir.join(n.to_string()), &content(n)).unwrap();
     (0..UNCHANGED).for_each(write);
