@@ -179,10 +179,18 @@ impl Chart {
         Ok(all)
     }
 
+    fn has_bar_in(&self, colour: &str) -> bool {
+        self.panels.iter().any(|panel| {
+            let mut bars = panel.bars.iter();
+            bars.any(|(system, value)| panel.colour(system, *value) == colour)
+        })
+    }
+
     /// Writes the image. It has a background, so that it is also legible on a dark page.
     pub(crate) fn draw(&self, path: &Path) -> Result<()> {
         let (mut body, mut y) = (String::new(), MARGIN + LINE_HEIGHT);
-        for (n, (colour, meaning)) in LEGEND.into_iter().enumerate() {
+        let used = LEGEND.into_iter().filter(|it| self.has_bar_in(it.0));
+        for (n, (colour, meaning)) in used.enumerate() {
             let x = MARGIN + n * COLUMNS * PANEL_WIDTH / LEGEND.len();
             body += &(bar(x, y, 20, colour) + &text(x + 24, y, meaning) + "\n");
         }
@@ -219,6 +227,17 @@ mod tests {
             chart.add("row", better, other, 2.0);
             assert_eq!(chart.panels[0].svg(0, 0).contains(BEHIND), lost);
         }
+    }
+
+    #[test]
+    fn the_legend_names_only_the_colours_of_bars() {
+        let image = tempfile::NamedTempFile::new().unwrap();
+        let mut chart = Chart::default();
+        chart.add("row", Better::More, "ozone", 2.0);
+        chart.add("row", Better::More, "CephFS", 1.0);
+        chart.draw(image.path()).unwrap();
+        let svg = fs::read_to_string(image.path()).unwrap();
+        assert!(svg.contains(">a peer<") && !svg.contains("an older release"));
     }
 
     #[test]
