@@ -2,18 +2,20 @@
 
 use ozone_kv::Keys;
 use ozone_model::{ContentUsage, Redundancy};
+use ozone_om::state::content::etag;
 use ozone_om::state::namespace;
 use ozone_om::state::namespace::kept_files::{self, MAX_PER_PATH, surplus};
 use ozone_om::state::usage::kept;
 use ozone_om::tables;
 use ozone_proto::bucket::gdpr_flag;
+use ozone_proto::hdds::KeyValue;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{
-    BucketInfo, CreateBucketRequest, DeleteBucketRequest, DeleteKeyRequest, KeyArgs, PutKeyRequest,
-    SetUserRequest, Status,
+    BucketInfo, CopiedKey, CreateBucketRequest, DeleteBucketRequest, DeleteKeyRequest, KeyArgs,
+    PutKeyRequest, SetUserRequest, Status,
 };
 use ozone_proto::settings::{SetBucketSettingRequest, SettingKind, Undelete};
 use ozone_tables::{FileId, KeptFileKey};
@@ -267,6 +269,30 @@ fn deleted_and_replaced_keys_are_kept_until_they_expire() {
             (it.om.rows(tables::INLINE), it.bucket().gave_way),
             (0, None)
         );
+    }
+}
+
+#[test]
+fn a_copy_onto_itself_keeps_the_old_file_only_if_its_content_differs() {
+    for is_object_store in [false, true] {
+        let mut it = Rig::new(is_object_store);
+        let mut previous = None;
+        for (digest, shown) in [("1", ""), ("1", ""), ("2-2", "a=1")] {
+            let bucket_id = it.root.bucket_id;
+            let key_args = KeyArgs {
+                data_size: Some(1),
+                extents: vec![inline(0, &digest.as_bytes()[..1])],
+                metadata: vec![KeyValue {
+                    key: etag::KEY.into(),
+                    value: Some(digest.into()),
+                }],
+                copy_of: previous.map(|etag| Box::new(CopiedKey { bucket_id, etag })),
+                ..args("a")
+            };
+            it.run(Body::PutKey(PutKeyRequest { key_args }));
+            assert_eq!(it.shown(), shown);
+            previous = Some(digest.to_owned());
+        }
     }
 }
 

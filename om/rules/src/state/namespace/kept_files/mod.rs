@@ -141,8 +141,8 @@ pub fn add(
     removal: Removal,
 ) -> Result<bool> {
     let is_replaced = removal == Removal::Replaced;
-    // Neither may push an earlier content of the path out.
-    if is_replaced && (row.size == 0 || row.is_rewritten) {
+    // It must not push an earlier content of the path out.
+    if is_replaced && row.size == 0 {
         return Ok(false);
     }
     let Some((path, mut entry)) = new_entry(apply, (dir, name), row.id())? else {

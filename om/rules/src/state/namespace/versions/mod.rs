@@ -18,6 +18,7 @@ use super::kept_files::{self, Removal};
 use super::{ROW_VERSION, Slot, StoredInode, flat, locations, unlink};
 use crate::error::{Result, refuse};
 use crate::state::apply::Apply;
+use crate::state::content::etag;
 use crate::state::journal;
 use crate::state::usage;
 use crate::store::rows::Rows;
@@ -125,6 +126,12 @@ pub fn oldest_after(
     indexed(rows, root, tables::VERSION.decode(&object)?).map(Some)
 }
 
+/// Whether `new` is a whole copy of `old` onto itself, as for a change of metadata. Keeping `old` would push an earlier
+/// content of the path out. A conditional upload, or one with a part of `old`, is a rewrite too, but has other bytes.
+fn repeats_content(new: &InodeRow, old: &InodeRow) -> bool {
+    old.is_rewritten && new.size == old.size && etag::of(new) == etag::of(old)
+}
+
 /// Frees `name` for the entry `new`, in any bucket. With versioning, it keeps the `current` version and gives `new` its
 /// version id. The caller must insert `new`.
 pub fn supersede(
@@ -161,7 +168,9 @@ pub fn supersede(
     match current {
         Some(current) if keeps(versioning, &current.row) => retire(apply, dir, name, current.row)?,
         Some(current) => {
-            kept_files::add(apply, (dir, name), &current.row, removal)?;
+            if !repeats_content(new, &current.row) {
+                kept_files::add(apply, (dir, name), &current.row, removal)?;
+            }
             unlink::remove_name(apply, dir, name, current, holders)?;
         }
         None => {}
