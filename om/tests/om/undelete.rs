@@ -403,6 +403,22 @@ fn a_file_comes_back_with_its_directory_which_then_decides_too() {
 }
 
 #[test]
+fn a_restored_directory_that_was_closed_prevents_a_purge_by_others() {
+    in_both_layouts(|mut it| {
+        it.make(ANN, "d/", 0o777);
+        for key in ["d/a", "d/b"] {
+            it.make(ANN, key, 0o644);
+            it.delete(key);
+        }
+        it.delete("d/");
+        assert_eq!(it.undelete(ANN, "d/a", ""), (1, 0));
+        it.chmod("d/", 0o755);
+        assert_eq!(it.undelete(BOB, "d/b", "mine"), (0, 1));
+        assert_eq!([it.purge(BOB, "d/b"), it.purge(ANN, "d/b")], [0, 1]);
+    });
+}
+
+#[test]
 fn an_undelete_needs_the_rights_to_read_and_to_create_and_a_new_path_that_to_move() {
     in_both_layouts(|mut it| {
         it.make(ANN, "open/", 0o777);

@@ -3,6 +3,7 @@
 //! Suppose that Ann deletes `private/notes`, which has the mode 0644, and then renames or deletes `private`. That directory still
 //! decides. So does any directory that has its path now: it may be the restored one, which Ann has closed since.
 
+use ozone_model::NativeAcl;
 use ozone_proto::namespace::{DirRef, InodeRow};
 
 use super::decision::Ground;
@@ -103,10 +104,17 @@ impl Principal {
         row: &InodeRow,
         rows: &impl Rows,
     ) -> Result<()> {
-        // An owner has every right of an ACL, and policies bind owners too.
-        let directories = name.directories.unwrap_or_default().to_vec();
-        let place = self.place_of_kept(right, name, (directories, row), rows)?;
-        self.decide(right, None, &place).map(drop)
+        // An owner has every right of an ACL, and policies bind owners too. A stranger who takes the path of a
+        // directory must not prevent the owner's purge.
+        let ancestries = match row.is_owned_by(&self.identity) {
+            true => vec![name.directories.unwrap_or_default().to_vec()],
+            false => name.ancestries(rows)?,
+        };
+        for directories in ancestries {
+            let place = self.place_of_kept(right, name, (directories, row), rows)?;
+            self.decide(right, None, &place)?;
+        }
+        Ok(())
     }
 
     /// Returns whether a recursive listing of the path `listed` would have shown the name.
