@@ -166,7 +166,9 @@ impl UndeleteArgs {
                 print_stderr(&printable(&format!("skipped {path}: {reason}")));
             }
             let verb = if self.purge { "Purged" } else { "Restored" };
-            print_line(&format!("{verb} {}.", count(report.changed))).await?;
+            if outcome.is_ok() || report.changed > 0 {
+                print_line(&format!("{verb} {}.", count(report.changed))).await?;
+            }
             if report.older > 0 {
                 let older = count(report.older as u64);
                 print_line(&format!(
