@@ -26,6 +26,7 @@ use std::time::Duration;
 use dashmap::DashMap;
 use ozone_common::in_flight::InFlight;
 use ozone_kv::{Keys, Machine};
+use ozone_model::StoragePolicy;
 use ozone_proto::epoch::Position;
 use ozone_proto::namespace::{
     Change, DirRef, InodeRef, Moment, OpenHolders, Replication, SessionRow,
@@ -274,6 +275,13 @@ impl Leader {
             .await?;
         let default = Some(self.default_replication.into());
         Ok(bucket.and_then(|it| crate::state::redundancy::of_new_file(&it, default)))
+    }
+
+    /// Returns how the new files of a bucket are stored.
+    pub(crate) async fn storage_policy(&self, dir: DirRef) -> Result<StoragePolicy> {
+        let replication = self.bucket_replication(dir).await?;
+        let default = self.default_replication.into();
+        Ok(replication.map_or(default, |it| StoragePolicy::of_row(Some(it))))
     }
 
     /// Begins an unlink by the session `by`, and returns the sessions for which the inode must be kept. Opens of the

@@ -3,6 +3,8 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use ozone_model::Redundancy;
+use ozone_proto::hdds::block::UsableSpace;
 use ozone_proto::namespace::{GarbageTotals, StatFsResponse};
 use parking_lot::Mutex;
 
@@ -12,6 +14,10 @@ const LIFETIME: Duration = Duration::from_secs(20);
 const MAX_FREE_SHARE: u64 = 3;
 /// A report makes kept files give way only with less than this fraction free, because any user can send one.
 const KEPT_FREE_SHARE: u64 = 10;
+/// Kept files leave this much room for a writer that cannot wait at a full disk: two blocks of the default size.
+const HEADROOM: u64 = 512 << 20;
+/// Such a writer waits only for more than this fraction (1/n) of the free space, or a trickle of deletions would starve it.
+const AWAITED_SHARE: u64 = 8;
 
 /// The shortage of space, and the garbage that can relieve it.
 #[derive(Default)]
@@ -21,8 +27,10 @@ pub(crate) struct SpacePressure {
     is_compaction_off: AtomicBool,
     /// The space of all kept files, with their copies.
     kept: AtomicU64,
-    /// Whether a writer has found the disks full since kept files last gave way.
-    has_refusal: AtomicBool,
+    /// The most bytes of disks that a writer has asked for since kept files last gave way, or 0.
+    claimed: AtomicU64,
+    /// `kept` before they last gave way, and the monotonic time until which the datanodes may not have reported that.
+    giving_way: Mutex<(u64, Duration)>,
 }
 
 impl SpacePressure {
@@ -61,13 +69,42 @@ impl SpacePressure {
         if kept == 0 || space.available >= space.capacity / KEPT_FREE_SHARE {
             return 0;
         }
-        self.has_refusal.store(true, Ordering::Relaxed);
+        self.claimed.fetch_max(1, Ordering::Relaxed);
         kept
     }
 
-    /// Returns whether a writer has claimed the space of kept files since the last call.
-    pub(crate) fn take_refusal(&self) -> bool {
-        self.has_refusal.swap(false, Ordering::Relaxed)
+    /// Makes kept files give way before a block of a writer that cannot wait at a full disk. `space` is that for files with
+    /// the `redundancy`. Returns whether the writer should wait now.
+    pub(crate) fn claim_headroom(
+        &self,
+        space: &UsableSpace,
+        redundancy: Redundancy,
+        now: Duration,
+    ) -> bool {
+        let wanted = HEADROOM.min(space.capacity / 2);
+        let missing = redundancy.stored_bytes(wanted.saturating_sub(space.with_spill));
+        if self.kept() > 0 {
+            self.claimed.fetch_max(missing, Ordering::Relaxed);
+        }
+        missing > 0
+            && redundancy.usable_bytes(self.expected(now)) > space.with_spill / AWAITED_SHARE
+    }
+
+    /// Returns the most bytes of disks that a writer has claimed since the last call, or 0.
+    pub(crate) fn take_claim(&self) -> u64 {
+        self.claimed.swap(0, Ordering::Relaxed)
+    }
+
+    /// Records that kept files begin to give way.
+    pub(crate) fn give_way(&self, now: Duration) {
+        *self.giving_way.lock() = (self.kept(), now + LIFETIME);
+        self.raise(now);
+    }
+
+    /// Like [`kept`](Self::kept), with the files that have given way but may still be on the disks.
+    pub(crate) fn expected(&self, now: Duration) -> u64 {
+        let (before, until) = *self.giving_way.lock();
+        self.kept().max(if now < until { before } else { 0 })
     }
 
     pub(crate) fn set_kept(&self, space: u64) {
@@ -124,10 +161,36 @@ mod tests {
                 ..Default::default()
             };
             assert_eq!(
-                (pressure.claim_kept(&space), pressure.take_refusal()),
+                (pressure.claim_kept(&space), pressure.take_claim() > 0),
                 expected
             );
         }
+    }
+
+    #[test]
+    fn a_writer_without_headroom_waits_until_the_datanodes_have_had_time_to_free_it() {
+        let pressure = SpacePressure::default();
+        let ask = |capacity, with_spill, now| {
+            let space = UsableSpace {
+                capacity,
+                with_spill,
+                ..Default::default()
+            };
+            let waits = pressure.claim_headroom(&space, Redundancy::THREE, now);
+            (waits, pressure.take_claim())
+        };
+        let now = Duration::ZERO;
+        assert_eq!(ask(1000, 0, now), (false, 0));
+        pressure.set_kept(90);
+        assert_eq!(ask(1000, 100, now), (true, 1200));
+        assert_eq!(ask(1000, 400, now), (false, 300));
+        assert_eq!(ask(u64::MAX, HEADROOM, now), (false, 0));
+        // Too few datanodes are alive.
+        assert_eq!(ask(0, 0, now), (false, 0));
+        pressure.give_way(now);
+        pressure.set_kept(0);
+        assert_eq!(ask(1000, 100, now), (true, 0));
+        assert_eq!(ask(1000, 100, LIFETIME), (false, 0));
     }
 
     #[test]

@@ -70,10 +70,10 @@ impl Worker for KeptFileCleanup {
             }
         }
         if self.total.names > 0 && began >= self.step_due {
-            let is_claimed = self.runner.leader.space_pressure.take_refusal();
+            let claimed = self.runner.leader.space_pressure.take_claim();
             // Without a command, no client is writing.
-            if is_claimed || std::mem::replace(&mut self.measured, index) != index {
-                self.make_room(is_claimed, gate).await?;
+            if claimed > 0 || std::mem::replace(&mut self.measured, index) != index {
+                self.make_room(claimed, gate).await?;
             }
         }
         Ok(match has_worked {
@@ -154,8 +154,8 @@ impl KeptFileCleanup {
         Ok(page)
     }
 
-    /// Removes the oldest entries of the cluster if its disks are nearly full, or if a writer has found them full.
-    async fn make_room(&mut self, is_claimed: bool, gate: &CancellationToken) -> Result<()> {
+    /// Removes the oldest entries of the cluster if its disks are nearly full, or if a writer has `claimed` bytes of them.
+    async fn make_room(&mut self, claimed: u64, gate: &CancellationToken) -> Result<()> {
         let leader = &self.runner.leader;
         let mut excess = Amount::default();
         if leader.group.is_out_of_space() {
@@ -171,9 +171,9 @@ impl KeptFileCleanup {
             let garbage = leader.space_pressure.reclaimable(&totals, false);
             let free = space.available + leader.default_replication.stored_bytes(garbage);
             let step = space.capacity / FREE_SHARE;
-            if free < step || is_claimed {
-                excess.space = step;
-                leader.space_pressure.raise(leader.now());
+            if free < step || claimed > 0 {
+                excess.space = step.max(claimed);
+                leader.space_pressure.give_way(leader.now());
             }
         }
         while excess != Amount::default() && !gate.is_cancelled() {

@@ -1,6 +1,5 @@
 //! StatFs: the capacity and free space of the cluster, or of a quota.
 
-use ozone_model::StoragePolicy;
 use ozone_proto::namespace::{DiskSpace, StatFsRequest, StatFsResponse, Urgency};
 use ozone_tables::SparseBlockKey;
 
@@ -37,8 +36,7 @@ impl LeaderOperation for StatFsRequest {
             leader.blocks.space().await?,
             leader.default_replication.into(),
         );
-        let replication = leader.bucket_replication(dir).await?;
-        let policy = replication.map_or(default, |it| StoragePolicy::of_row(Some(it)));
+        let policy = leader.storage_policy(dir).await?;
         let (mut space, usable) = (cluster.usable(policy), |bytes| {
             policy.redundancy.usable_bytes(bytes)
         });

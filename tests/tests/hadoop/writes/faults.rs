@@ -1,7 +1,8 @@
-//! A writer outlasts the failure of any one server.
+//! A writer outlasts the failure of any one server, and a disk that is full of kept files.
 
 use nix::sys::signal::Signal;
-use ozone_tests::content::bytes;
+use nix::sys::statvfs::statvfs;
+use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::hadoop::Stream;
 use ozone_tests::java::{self, Jvm, Object};
 use ozone_tests::ports::free_ports;
@@ -259,4 +260,39 @@ fn a_client_follows_datanodes_that_return_on_other_ports() {
         assert!(site.ofs.read(path).unwrap() == *content);
     }
     writers.finish(&site);
+}
+
+#[test]
+fn kept_files_give_way_before_a_write_finds_the_disk_full() {
+    const MIB: usize = 1 << 20;
+    let disk = PowerDisk::sized(1 << 30);
+    let cluster = Daemons::start(DaemonOptions {
+        datanodes_in: Some(disk.path()),
+        ..DaemonOptions::single_replica()
+    });
+    let site = Site::of(&Jvm::start(), cluster);
+    site.run("sh bucket update vol/bucket --undelete 1d");
+    let deleted = site.mounted("/vol/bucket/deleted");
+    write_durably(&deleted, &bytes(1, 64 * MIB)).unwrap();
+    std::fs::remove_file(deleted).unwrap();
+
+    // More than 1% stays free beside the datanode's reserve of an eighth, but less than the new file needs.
+    let stat = statvfs(&disk.path()).unwrap();
+    disk.fill_until_free(stat.blocks() / 8 * stat.fragment_size() + 16 * MIB as u64);
+    wait_for(TIMEOUT, || {
+        let stat = statvfs(&site.mounted("/vol/bucket")).unwrap();
+        let available = (stat.blocks_available() * stat.fragment_size()) as usize / MIB;
+        (64..=80)
+            .contains(&available)
+            .then_some(())
+            .ok_or(format!("{available} MiB are free or kept"))
+    });
+    let (ofs, content) = (
+        site.ofs.jvm().connect(&site.cluster.ofs()),
+        bytes(2, 4 * MIB),
+    );
+    let stream = ofs.create("/vol/bucket/new", false).unwrap();
+    (0..8).for_each(|_| stream.write(&content).unwrap());
+    stream.close().unwrap();
+    site.assert_content("/vol/bucket/new", &content.repeat(8));
 }

@@ -14,6 +14,7 @@ use uuid::Uuid;
 
 use super::authentication::Authenticator;
 use crate::error::{OmError, Result};
+use crate::leader::Leader;
 use crate::ops;
 use crate::ops::operation::Kind;
 use crate::replica::Replica;
@@ -101,6 +102,10 @@ impl<'a> Call<'a> {
     }
 
     pub(super) fn replica(&self) -> &Replica {
+        &self.runner.leader
+    }
+
+    pub(super) fn leader(&self) -> &Leader {
         &self.runner.leader
     }
 

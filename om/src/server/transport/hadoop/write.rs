@@ -12,9 +12,10 @@ use prost::Message;
 use super::call::{Call, reply_of};
 use super::errors::unsupported;
 use super::reads::hide_scheme;
-use crate::error::Result;
+use crate::error::{OmError, Result};
 use crate::ops::key::file::allocated;
 use crate::state::encryption::{hadoop_secret, not_authentic};
+use crate::state::namespace;
 use crate::state::open_keys::OpenedKey;
 
 pub(super) async fn create_file(
@@ -50,6 +51,7 @@ pub(super) async fn create_key(call: &Call<'_>, args: KeyArgs) -> Result<CreateK
 }
 
 async fn open(call: &Call<'_>, args: KeyArgs, options: FileOptions) -> Result<CreateKeyResponse> {
+    check_headroom(call, &args).await?;
     let name = name_of(&args);
     let create = CreateKeyRequest {
         file: Some(options),
@@ -80,6 +82,7 @@ pub(super) async fn allocate_block(
     call: &Call<'_>,
     mut request: AllocateBlockRequest,
 ) -> Result<AllocateBlockResponse> {
+    check_headroom(call, &request.key_args).await?;
     request.key_args = name_of(&request.key_args);
     let (name, client) = (request.key_args.clone(), request.client_id);
     let mut reply = reply_of!(
@@ -88,6 +91,31 @@ pub(super) async fn allocate_block(
     )?;
     complete_token(call, name, client, reply.key_location.as_mut()).await?;
     Ok(reply)
+}
+
+/// Refuses a new block while kept files give way to it, with an error after which the client asks again.
+/// At a full datanode, the client would use up its five attempts at once.
+async fn check_headroom(call: &Call<'_>, args: &KeyArgs) -> Result<()> {
+    let leader = call.leader();
+    let pressure = &leader.space_pressure;
+    if pressure.expected(leader.now()) == 0 {
+        return Ok(());
+    }
+    let (volume, bucket) = (args.volume_name.clone(), args.bucket_name.clone());
+    let root = leader.read_cached(move |rows| namespace::root_of(rows, &volume, &bucket));
+    // The write itself reports these failures, after it has checked the caller's rights.
+    let Ok(root) = Box::pin(root).await else {
+        return Ok(());
+    };
+    let Ok(cluster) = leader.blocks.space().await else {
+        return Ok(());
+    };
+    let policy = Box::pin(leader.storage_policy(root)).await?;
+    if pressure.claim_headroom(&cluster.usable(policy), policy.redundancy, leader.now()) {
+        let message = "the disks are nearly full: deleted files are giving way";
+        return Err(OmError::refused(Status::KeyAllocationError, message));
+    }
+    Ok(())
 }
 
 /// Names the writer of a new block, and makes the datanode encrypt that of an encrypted file.
