@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use ozone_tests::cluster::copy_binary;
+use ozone_tests::layout::has_object_stores;
 use ozone_tests::shell::run;
 use ozone_tests::{Cluster, ClusterOptions};
 use serde_json::Value;
@@ -79,9 +80,11 @@ fn a_user_sees_her_own_calls_with_their_waits_and_no_name_of_another_user() {
             shell(
                 BOB,
                 &dir,
-                "mkdir -m 711 bob; echo c | tee hidden-file
-                              mv moved bob/hidden-move; ln linked bob/hidden-link; rm linked",
+                "mkdir -m 711 bob; echo c | tee hidden-file; mv moved bob/hidden-move",
             );
+            if !has_object_stores() {
+                shell(BOB, &dir, "ln linked bob/hidden-link; rm linked");
+            }
         });
     });
     for word in ["hidden", "tee[", "mkdir"] {

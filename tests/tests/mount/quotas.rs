@@ -10,6 +10,7 @@ use nix::errno::Errno;
 use nix::sys::statvfs::statvfs;
 use ozone_tests::cluster::{EVICTION_TIMEOUT, Paused};
 use ozone_tests::content::{number, rng};
+use ozone_tests::layout::has_object_stores;
 use ozone_tests::metrics::directory_recalls;
 use ozone_tests::s3::S3;
 use ozone_tests::shell::errno;
@@ -491,6 +492,9 @@ fn an_unlinked_file_takes_quota_until_its_close() {
         ("whole", "bucket setquota vol/whole"),
         ("part", "key setquota vol/part/home"),
     ] {
+        if name == "part" && has_object_stores() {
+            continue;
+        }
         let home = cluster.bucket("vol", name).join("home");
         fs::create_dir_all(home.join("tmp")).unwrap();
         cluster.sh(&format!("{limited} --space-quota 24MB"));
