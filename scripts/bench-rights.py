@@ -8,6 +8,7 @@ the rounds' ratios, and their quartiles.
 """
 
 import contextlib
+import multiprocessing
 import os
 import pwd
 import re
@@ -56,7 +57,9 @@ class Cluster:
         for directory in directories:
             directory.mkdir()
             os.chown(directory, USER.pw_uid, USER.pw_gid)
-        with ProcessPoolExecutor(PROCESSES, initializer=os.setuid, initargs=(USER.pw_uid,)) as pool:
+        # A worker of the default start method would import modules while the clock runs.
+        fork = multiprocessing.get_context("fork")
+        with ProcessPoolExecutor(PROCESSES, fork, initializer=os.setuid, initargs=(USER.pw_uid,)) as pool:
             start = time.monotonic()
             list(pool.map(write_files, directories))
             return FILES * PROCESSES / (time.monotonic() - start)

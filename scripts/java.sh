@@ -17,6 +17,8 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/java-$2-$(digest "$sources/pom
 shift 2
 # These save CPU time in a short run. Later flags override them.
 quick=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData)
+# Hadoop and Ozone's client load native libraries and use sun.misc.Unsafe, of which Java warns.
+allowed=(--enable-native-access=ALL-UNNAMED --sun-misc-unsafe-memory-access=allow)
 
 # `create PATH COMMAND...` runs the command with a temporary path as its last argument, unless PATH exists.
 create() (
@@ -32,7 +34,7 @@ download() {
   echo "installing: the jars of $sources/pom.xml"
   cp "$sources/pom.xml" "$cache"
   MAVEN_OPTS="${quick[*]} ${MAVEN_OPTS:-}" mvn --quiet --batch-mode --file "$cache/pom.xml" \
-    org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies -DoutputDirectory="$1"
+    org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies -DoutputDirectory="$1"
 }
 
 class_path() { (IFS=: && set -- "$cache"/jars/*.jar && echo "$*"); }
@@ -42,7 +44,7 @@ archive=$cache/$(stat -L -c %Y "$(command -v java)").jsa
 dump() {
   # The last line may be incomplete.
   sed -i '$d' "$1"
-  java "${quick[@]}" -Xshare:dump -XX:SharedClassListFile="$1" -XX:SharedArchiveFile="$2" \
+  java "${quick[@]}" "${allowed[@]}" -Xshare:dump -XX:SharedClassListFile="$1" -XX:SharedArchiveFile="$2" \
     -cp "$(class_path)" >"$cache/dump.log" 2>&1
 }
 
@@ -62,11 +64,11 @@ fi
 [[ $action == run ]] || exec echo "$cache/jars"
 
 classes=$cache/classes-$(digest "$sources"/*.java)
-create "$classes" javac "${quick[@]/#/-J}" --release 17 -proc:none -cp "$(class_path)" "$sources"/*.java -d
+create "$classes" javac "${quick[@]/#/-J}" --release 25 -proc:none -cp "$(class_path)" "$sources"/*.java -d
 
 sharing=-XX:SharedArchiveFile=$archive
 [[ -e $archive ]] || sharing=-XX:DumpLoadedClassList=$cache/$$.list
 
-exec java "${quick[@]}" "$sharing" -Xlog:disable -Xlog:all=error:stderr -Djava.io.tmpdir="${TMPDIR:-/tmp}" \
+exec java "${quick[@]}" "${allowed[@]}" "$sharing" -Xlog:disable -Xlog:all=error:stderr -Djava.io.tmpdir="${TMPDIR:-/tmp}" \
   -Dlog4j.configuration="file:$root/log4j.properties" -Dtests.log.level="${JAVA_LOGLEVEL:-WARN}" \
   -cp "$(class_path):$classes${HADOOP_CONF_DIR:+:$HADOOP_CONF_DIR}" "$@"

@@ -5,7 +5,7 @@
 #   pgo          the tools of profile-guided optimisation, and of its training
 #   manual       mdBook, without the tools of the build
 #   test         the tools of `make test`, from Debian, crates.io, PyPI and Maven Central
-#   long-test    also a browser, Node.js, MinIO, backup programs and Kubernetes' API server
+#   long-test    also a browser, MinIO, backup programs and Kubernetes' API server
 #   lint         ShellCheck
 #   deny         cargo-deny
 #   conformance  the outside suites
@@ -18,8 +18,12 @@
 #   portability  QEMU, and the C and C++ libraries of Enterprise Linux 9
 #   soak         PostgreSQL and systemd
 #   bench, peers the tools of the benchmarks with CephFS, and all systems that they compare with
+#
+# The tests also need Python 3.15, Java 25, Maven 3.10, GCC 16, Node.js 26 and Go 1.27. Debian 12 lacks them: put them on PATH.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+
+readonly BOTO3=(boto3==1.45.15 botocore==1.45.15) PYARROW=pyarrow==27.0.0
 
 fail() {
   echo "setup: $*" >&2
@@ -47,6 +51,29 @@ install() {
   $sudo env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
 }
 
+# `require NAME VERSION COMMAND...` fails unless the command prints this version or a later one.
+require() {
+  local found
+  found=$("${@:3}" 2>/dev/null | grep -oE '[0-9]+(\.[0-9]+)*' | sed -n 1p) || true
+  printf '%s\n' "$2" "$found" | sort --check=quiet --version-sort ||
+    fail "$1 $2 or later is needed${found:+, not $found}: install it, and put it on PATH"
+}
+
+require_python() { require Python 3.15 python3 --version; }
+
+# Installs packages from PyPI in a directory of the tools, anew if they or Python have changed. Arguments: its name, the packages.
+install_from_pypi() {
+  local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/$1 wanted
+  shift
+  wanted="$(python3 -c 'import sys; print(sys.implementation.cache_tag)') $*"
+  [[ $(cat "$prefix/packages" 2>/dev/null) != "$wanted" ]] || return 0
+  echo "installing: $* in $prefix"
+  rm -rf "$prefix"
+  python3 -m pip install --quiet --disable-pip-version-check --no-warn-conflicts --root-user-action=ignore --prefer-binary \
+    --target "$prefix" "$@"
+  echo "$wanted" >"$prefix/packages"
+}
+
 # Compiles tools in a separate target directory. A debug build is enough for them.
 install_crates() {
   echo "installing: $*"
@@ -70,63 +97,14 @@ require_from_conda() {
     fail "cannot install $2 from conda-forge: install micromamba, or put the program on PATH"
 }
 
-# Installs a JDK, Maven, and the jars of the given directories of tests/java.
+# Installs the jars of the given directories of tests/java.
 install_java() {
   local set
-  command -v javac >/dev/null || install default-jdk-headless
-  command -v mvn >/dev/null || install maven
+  require Java 25 javac --version
+  require Maven 3.10 mvn --batch-mode --version
   for set in "$@"; do
     scripts/java.sh install "$set"
   done
-}
-
-# Conditional writes and CRC64 need boto3 1.36, and Debian 12 has 1.26. tests/src/s3/tools.rs prefers this copy.
-install_boto3() {
-  local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/boto3
-  local check='import boto3; assert [int(n) for n in boto3.__version__.split(".")] >= [1, 36]'
-  if PYTHONPATH=$prefix python3 -c "$check" 2>/dev/null; then return 0; fi
-  python3 -m pip --version >/dev/null 2>&1 || install python3-pip
-  echo "installing: boto3 in $prefix"
-  python3 -m pip install --quiet --disable-pip-version-check --no-warn-conflicts --upgrade --target "$prefix" \
-    boto3==1.43.11 botocore==1.43.11
-}
-
-# An issuer of tokens, and the programs that exchange them. tests/tests/s3/sign_in.rs runs them.
-install_sign_in_tools() {
-  local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/sign-in
-  install_environment sign-in bin/kube-apiserver kubernetes-server=1.34 etcd rclone=1.73
-  [[ ! -d $prefix/python/obstore ]] || return 0
-  echo "installing: pyarrow and obstore in $prefix"
-  python3 -m pip install --quiet --disable-pip-version-check --no-warn-conflicts --upgrade --target "$prefix/python" \
-    boto3==1.43.11 botocore==1.43.11 pyarrow==27.0.0 obstore==0.12.1
-}
-
-# The model with which Amazon's consumers parse events. tests/s3/webhooks.py uses it.
-install_powertools() {
-  local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/events
-  [[ ! -d $prefix/aws_lambda_powertools ]] || return 0
-  echo "installing: Powertools in $prefix"
-  python3 -m pip install --quiet --disable-pip-version-check --no-warn-conflicts --upgrade --target "$prefix" \
-    aws-lambda-powertools==3.42.2 pydantic==2.14.4
-}
-
-# The applications that tests/s3/moving_in.py moves from MinIO.
-install_moved_applications() {
-  local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/moving-in
-  [[ ! -d $prefix/deltalake ]] || return 0
-  echo "installing: Delta Lake and DVC in $prefix"
-  python3 -m pip install --quiet --disable-pip-version-check --no-warn-conflicts --upgrade --target "$prefix" \
-    deltalake==1.8.0 pyarrow==27.0.0 dvc==3.68.0 dvc-s3==3.3.0
-}
-
-# Playwright needs Node.js 20, and Debian 12 has 18. scripts/test.sh puts a copy from conda-forge first on its PATH.
-install_node() {
-  local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/node
-  [[ ! -x $prefix/bin/node ]] || return 0
-  command -v npm >/dev/null || install nodejs npm
-  (($(node -p 'parseInt(process.versions.node)') >= 20)) ||
-    micromamba create --quiet --yes --prefix "$prefix" -c conda-forge nodejs=22 ||
-    fail "the console's tests need Node.js 20 or later, not $(node -v): install micromamba, or a newer Node.js"
 }
 
 # Installs packages from conda-forge in their own directory of the tools. Arguments: its name, a file in it, the packages.
@@ -207,18 +185,20 @@ install ca-certificates clang g++ libclang-dev libkrb5-dev pkgconf fuse3
   echo "setup: only root can unmount without /etc/mtab: run 'ln -s ../proc/self/mounts /etc/mtab' as root" >&2
 [[ -n ${1:-} ]] || exit 0
 if [[ $1 == conformance ]]; then
-  install_crates pjdfstest@0.2.2 fsx@0.3.2
   install_java client contract kms spark
-  python3 -c 'import ensurepip' 2>/dev/null || install python3-venv
+  require_python
   scripts/python.sh --install
+  # The last Spark that Iceberg supports. It must fit tests/java/spark/pom.xml.
+  install_from_pypi spark-for-iceberg pyspark==4.1.4
+  install_crates pjdfstest@0.2.2 fsx@0.3.2
   exit 0
 fi
 if [[ $1 == csi ]]; then
   bin=${CARGO_HOME:-$HOME/.cargo}/bin
   [[ ! -x $bin/csi-sanity ]] || exit 0
-  command -v go >/dev/null || fail "csi-sanity needs a newer Go than Debian has: install the current one, and put it on PATH"
+  require Go 1.27 go version
   echo "installing: csi-sanity"
-  GOBIN=$bin CGO_ENABLED=0 go install github.com/kubernetes-csi/csi-test/v5/cmd/csi-sanity@v5.6.0
+  GOBIN=$bin CGO_ENABLED=0 go install github.com/kubernetes-csi/csi-test/v5/cmd/csi-sanity@v5.7.0
   exit 0
 fi
 if [[ $1 == s3-clients ]]; then
@@ -279,10 +259,13 @@ fi
 install dpkg-dev
 [[ $1 == *test ]] || exit 0
 
+require_python
+require GCC 16 gcc -dumpversion
 install acl attr curl e2fsprogs git iproute2 openssl procps protobuf-compiler python3 rsync shellcheck sqlite3 tzdata xz-utils \
   krb5-kdc krb5-admin-server krb5-user liblmdb0
 install_java client
-install_boto3
+# tests/src/s3/tools.rs uses this copy.
+install_from_pypi boto3 "${BOTO3[@]}"
 # Any version of these is sufficient.
 for client in aws:awscli s3cmd:s3cmd rclone:rclone; do
   command -v "${client%:*}" >/dev/null || install "${client#*:}"
@@ -300,9 +283,13 @@ install restic
 install valgrind
 require_from_conda minio-server minio
 require_from_conda minio-client mc
-install_moved_applications
-install_powertools
-install_sign_in_tools
+# The applications that tests/s3/moving_in.py moves from MinIO.
+install_from_pypi moving-in deltalake==1.8.0 "$PYARROW" dvc==3.68.0 dvc-s3==3.3.0
+# The model with which Amazon's consumers parse events. tests/s3/webhooks.py uses it.
+install_from_pypi events aws-lambda-powertools==3.42.3 pydantic==2.14.4
+# An issuer of tokens, and the programs that exchange them. tests/tests/s3/sign_in.rs runs them.
+install_environment sign-in bin/kube-apiserver kubernetes-server=1.34 etcd rclone=1.73
+install_from_pypi sign-in/python "${BOTO3[@]}" "$PYARROW" obstore==0.12.1
 # The console's tests. Chromium draws no text without a font.
 install chromium fonts-dejavu-core
-install_node
+require Node.js 26 node --version

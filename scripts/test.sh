@@ -8,7 +8,6 @@ set -uo pipefail
 cd "$(dirname "$0")/.." || exit 1
 
 readonly BUDGET_MINUTES=12 SLICES=12
-PATH=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools/node/bin:$PATH
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 failed=()

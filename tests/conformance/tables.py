@@ -12,6 +12,10 @@ import sys
 import time
 
 import duckdb
+
+# Iceberg does not support the latest Spark, so scripts/setup.sh installs an older one here.
+CACHE = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
+sys.path.insert(0, f"{CACHE}/ozone-tools/spark-for-iceberg")
 from pyspark.sql import SparkSession
 
 ROWS, DAYS, TASKS = 120_000, 6, 4
@@ -26,7 +30,9 @@ def start_spark():
         # This master does not retry tasks, so any error of the filesystem fails the job.
         "spark.master": "local[2]",
         "spark.driver.extraClassPath": f"{jars}/*",
-        "spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=128m -XX:+UseSerialGC",
+        # Iceberg's reader needs sun.misc.Unsafe, which its Netty avoids on Java 25 by default.
+        "spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=128m -XX:+UseSerialGC"
+        " --sun-misc-unsafe-memory-access=allow -Dorg.apache.iceberg.shaded.io.netty.noUnsafe=false",
         "spark.driver.host": "127.0.0.1",
         "spark.hadoop.fs.ofs.impl": "org.apache.hadoop.fs.ozone.RootedOzoneFileSystem",
         "spark.local.dir": os.getcwd(),

@@ -12,9 +12,9 @@
 
 static const volatile short *hours;
 
-__attribute__((constructor)) static void map_offset(void) {
+[[gnu::constructor]] static void map_offset() {
   int file = open(getenv("CLOCK_OFFSET_FILE"), O_RDONLY);
-  hours = mmap(NULL, 2 * sizeof *hours, PROT_READ, MAP_SHARED, file, 0);
+  hours = mmap(nullptr, 2 * sizeof *hours, PROT_READ, MAP_SHARED, file, 0);
   if (hours == MAP_FAILED) abort();
   close(file);
 }

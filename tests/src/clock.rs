@@ -11,7 +11,7 @@ const LIBRARY: &str = "clock.so";
 pub fn build_library(dir: &Path) {
     fs::write(dir.join("clock.c"), include_str!("clock.c")).unwrap();
     let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", "-o", LIBRARY, "clock.c"]);
+    compiler.args(["-std=gnu23", "-shared", "-fPIC", "-o", LIBRARY, "clock.c"]);
     assert!(compiler.current_dir(dir).status().unwrap().success());
 }
 

@@ -30,7 +30,7 @@ impl SlowDisks {
         fs::write(&setting, [0; 2]).unwrap();
         let mut compiler = Command::new("cc");
         compiler
-            .args(["-shared", "-fPIC", "-o"])
+            .args(["-std=gnu23", "-shared", "-fPIC", "-o"])
             .args([&library, &source]);
         assert!(compiler.status().unwrap().success());
         Self { library, setting }

@@ -1,4 +1,6 @@
-<!-- Hadoop's contract tests and DistCp. scripts/java.sh installs these artifacts. -->
+<!-- Hadoop's contract tests and DistCp. scripts/java.sh installs these artifacts.
+     Hadoop stays at 3.4.3, because the results of Apache Ozone in tests/tests/hadoop/contract.rs are those of its suites.
+     They do not link with the latest AssertJ. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>ozone.tests</groupId>
@@ -61,17 +63,17 @@
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-api</artifactId>
-      <version>2.0.17</version>
+      <version>2.0.20</version>
     </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-reload4j</artifactId>
-      <version>2.0.17</version>
+      <version>2.0.20</version>
     </dependency>
     <dependency>
       <groupId>commons-logging</groupId>
       <artifactId>commons-logging</artifactId>
-      <version>1.3.0</version>
+      <version>1.4.0</version>
     </dependency>
     <dependency>
       <groupId>junit</groupId>

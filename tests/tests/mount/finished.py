@@ -41,6 +41,11 @@ def link_unnamed(fd):
     print("linked 15")
 
 
+def copy(source, target):
+    """Some builds of Python lack os.copy_file_range."""
+    assert libc.copy_file_range(source, None, target, None, ctypes.c_size_t(3 << 20), 0) > 0
+
+
 libc = ctypes.CDLL(None)
 os.close(os.open("old-unchanged", os.O_RDWR))
 change("small", lambda fd: os.write(fd, b"text"))
@@ -52,7 +57,7 @@ change("old-emptied", lambda fd: None, os.O_WRONLY | os.O_TRUNC)
 change("old-appended", sync_often, os.O_WRONLY | os.O_APPEND)
 change("allocated", lambda fd: os.posix_fallocate(fd, 0, 100))
 with open("large", "rb") as source:
-    change("copied", lambda fd: os.copy_file_range(source.fileno(), fd, 3 << 20))
+    change("copied", lambda fd: copy(source.fileno(), fd))
 os.truncate("old-truncated", 1)
 print("old-truncated 1")
 os.mknod("node")

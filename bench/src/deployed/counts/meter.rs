@@ -69,6 +69,7 @@ impl Meter {
         write(&source, code)?;
         let mut compiler = Command::new("cc");
         compiler.args([
+            "-std=gnu23",
             "-O2",
             "-fno-builtin",
             "-U_FORTIFY_SOURCE",

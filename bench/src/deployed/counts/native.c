@@ -9,12 +9,12 @@
 
 static unsigned long long early, *copied = &early;
 
-__attribute__((constructor)) static void map_counter(void) {
+[[gnu::constructor]] static void map_counter() {
   char path[PATH_MAX];
   snprintf(path, sizeof path, "%s/copies.%d", DIR, getpid());
   int file = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
   if (file < 0 || ftruncate(file, sizeof *copied)) _exit(1);
-  copied = mmap(NULL, sizeof *copied, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
+  copied = mmap(nullptr, sizeof *copied, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
   if (copied == MAP_FAILED) _exit(1);
   close(file);
 }

@@ -7,7 +7,7 @@ static int call(int number, long a, long b, long c) {
     return number;
 }
 
-void _start(void) {
+void _start() {
     static char reply[8192];
     int dir = call(OPEN, (long)".", 0, 0), size;
     while ((size = call(GETDENTS64, dir, (long)reply, sizeof reply)) > 0) {

@@ -126,7 +126,7 @@ fn a_program_of_32_bits_lists_and_seeks_in_a_directory() {
     sh(
         cluster.scratch(),
         &format!(
-            "cc -m32 -static -nostdlib -fno-pic -fno-stack-protector -o list32 {SOURCES}/list32.c"
+            "cc -std=gnu23 -m32 -static -nostdlib -fno-pic -fno-stack-protector -o list32 {SOURCES}/list32.c"
         ),
     );
     let program = cluster.scratch().join("list32");

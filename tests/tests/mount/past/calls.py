@@ -38,6 +38,18 @@ def statx(path):
     return struct.unpack_from("IIQIIIH2x8xQQQ16xqI4xqI4xqI4xII", result)
 
 
+def checked(result):
+    """For calls that some builds of Python lack."""
+    if result < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return result
+
+
+def copy_file_range(source, target, offset):
+    offset = ctypes.byref(ctypes.c_int64(offset))
+    return checked(libc.copy_file_range(source, offset, target, None, ctypes.c_size_t(LENGTH), 0))
+
+
 def copied(file, copy):
     with open(file, "w+b") as target:
         offset = 0
@@ -59,8 +71,8 @@ def of_file(path):
             yield "lseek", [attempt(os.lseek, fd, at, whence) for at in (0, 150_000, 300_000, LENGTH)]
         # The kernel refuses this call between mounts.
         if numbers == "other":
-            yield "copy_file_range", copied(scratch, lambda to, at: os.copy_file_range(fd, to, LENGTH, at))
-        yield "sendfile", copied(os.memfd_create("copy"), lambda to, at: os.sendfile(to, fd, at, LENGTH))
+            yield "copy_file_range", copied(scratch, lambda to, at: copy_file_range(fd, to, at))
+        yield "sendfile", copied(checked(libc.memfd_create(b"copy", 0)), lambda to, at: os.sendfile(to, fd, at, LENGTH))
         yield "fadvise", attempt(os.posix_fadvise, fd, 0, 0, os.POSIX_FADV_DONTNEED)
         yield "fsync", attempt(os.fsync, fd), attempt(os.fdatasync, fd)
         yield "flock", [attempt(fcntl.flock, it, fcntl.LOCK_SH | fcntl.LOCK_NB) for it in (first, second)]
