@@ -6,10 +6,10 @@ ARG DEBIAN=bookworm
 ARG PACKAGE=compiled
 ARG BASE=debian:${DEBIAN}-slim
 
-FROM rust:1.95.0-${DEBIAN} AS compiled
+FROM rust:1.100.1-${DEBIAN} AS compiled
 RUN apt-get update && apt-get install -y --no-install-recommends clang libclang-dev libkrb5-dev
 # Use the image's toolchain, without the extra components in rust-toolchain.toml.
-ENV RUSTUP_TOOLCHAIN=1.95.0
+ENV RUSTUP_TOOLCHAIN=1.100.1
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \

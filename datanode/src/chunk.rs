@@ -248,11 +248,11 @@ impl Chunk {
 
     /// Verifies `data` against the checksums starting at window `first`.
     pub fn verify_windows(&self, first: usize, data: &[u8]) -> OpResult<()> {
-        let checksums = self.crcs.chunks_exact(4).skip(first);
+        let checksums = self.crcs.as_chunks::<4>().0.iter().skip(first);
         for (index, (part, want)) in (first..).zip(data.chunks(self.window as usize).zip(checksums))
         {
             let have = crc32c(part).to_be_bytes();
-            if have != want && !self.is_dead(index) {
+            if have != *want && !self.is_dead(index) {
                 let at = self.offset + index as u64 * u64::from(self.window);
                 let text = format!(
                     "window at byte {at} of the block: checksum should be {want:02x?}, data has {have:02x?}"

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::fcntl::{FallocateFlags, fallocate};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::Value;
 
 use crate::cluster::SecondMount;
@@ -36,7 +36,7 @@ pub fn aged_size(live: usize) -> usize {
 }
 
 /// Overwrites random pages of a file and of its `model` durably, `bytes` in all.
-pub fn overwrite(file: &File, model: &mut [u8], bytes: usize, rng: &mut impl Rng) {
+pub fn overwrite(file: &File, model: &mut [u8], bytes: usize, rng: &mut impl RngExt) {
     for n in 1..=bytes / PAGE {
         let at = rng.random_range(0..model.len() / PAGE) * PAGE;
         let page = &mut model[at..at + PAGE];

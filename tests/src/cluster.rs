@@ -559,9 +559,10 @@ pub(crate) fn assert_fuse() {
 /// Returns the path of the `ozone` binary from the same build as the running executable.
 pub fn binary() -> PathBuf {
     let program = std::env::current_exe().expect("the path of this program");
+    // Cargo puts a test program into `build/PACKAGE/HASH/out` below the directory of its profile.
     let mut dir = program.parent().expect("a target directory");
-    if dir.ends_with("deps") {
-        dir = dir.parent().expect("a target directory");
+    if dir.ends_with("out") {
+        dir = dir.ancestors().nth(4).expect("a target directory");
     }
     let path = dir.join("ozone");
     assert!(

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 /// Returns `len` pseudo-random bytes derived from `seed`.
 pub fn bytes(seed: u64, len: usize) -> Vec<u8> {

@@ -2,7 +2,7 @@
 
 use std::net::{TcpListener, UdpSocket};
 
-use rand::Rng;
+use rand::RngExt;
 
 /// Below the ephemeral ports and those that `ozone up` picks, so that the port of a stopped server stays free.
 const RANGE: std::ops::Range<u16> = 4_000..9_800;

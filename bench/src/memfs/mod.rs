@@ -14,10 +14,10 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use fuser::{
-    BsdFileFlags, Config, Errno, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
-    InitFlags, KernelConfig, LockOwner, MountOption, OpenFlags, Owner, RenameFlags, ReplyAttr,
+    Config, Errno, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
+    KernelConfig, LockOwner, Mode, MountOption, OpenFlags, Owner, RenameFlags, ReplyAttr,
     ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyOpen,
-    ReplyStatfs, ReplyWrite, Request, Session, TimeOrNow, WriteFlags,
+    ReplyStatfs, ReplyWrite, Request, SecurityContext, Session, SetAttr, TimeOrNow, WriteFlags,
 };
 use nix::libc;
 use nix::unistd::{Gid, Uid};
@@ -63,10 +63,10 @@ pub(crate) fn serve(mountpoint: &Path) -> io::Result<()> {
     session.umount_and_join()
 }
 
-fn regular(owner: Owner, kind: FileType, mode: u32) -> NewNode {
+fn regular(owner: Owner, kind: FileType, mode: Mode) -> NewNode {
     NewNode {
         kind,
-        mode,
+        mode: mode.bits().into(),
         uid: owner.uid,
         gid: owner.gid,
         target: OsString::new(),
@@ -145,28 +145,18 @@ impl Filesystem for MemFs {
         &self,
         _: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        asked: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
         _: bool,
         reply: ReplyAttr,
     ) {
         let changes = Changes {
-            mode,
-            uid,
-            gid,
-            size: size.map(position),
-            atime: atime.map(at),
-            mtime: mtime.map(at),
+            mode: asked.mode.map(|it| it.bits().into()),
+            uid: asked.uid,
+            gid: asked.gid,
+            size: asked.size.map(position),
+            atime: asked.atime.map(at),
+            mtime: asked.mtime.map(at),
         };
         attr(reply, self.tree.write().change(ino.0, changes));
     }
@@ -183,13 +173,15 @@ impl Filesystem for MemFs {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        kind: FileType,
+        mode: Mode,
+        _: Mode,
         _: u32,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        if !matches!(mode & libc::S_IFMT, 0 | libc::S_IFREG) {
+        if kind != FileType::RegularFile {
             return reply.error(Errno::EPERM);
         }
         let new = regular(owner, FileType::RegularFile, mode);
@@ -201,9 +193,10 @@ impl Filesystem for MemFs {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        mode: Mode,
+        _: Mode,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let new = regular(owner, FileType::Directory, mode);
@@ -225,11 +218,12 @@ impl Filesystem for MemFs {
         name: &OsStr,
         target: &Path,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let new = NewNode {
             target: target.as_os_str().to_owned(),
-            ..regular(owner, FileType::Symlink, 0o777)
+            ..regular(owner, FileType::Symlink, Mode::from_bits_truncate(0o777))
         };
         entry(reply, self.tree.write().create(parent.0, name, new));
     }
@@ -274,11 +268,12 @@ impl Filesystem for MemFs {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
-        _: i32,
+        mode: Mode,
+        _: Mode,
+        _: OpenFlags,
         _: bool,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let new = regular(owner, FileType::RegularFile, mode);
@@ -376,14 +371,7 @@ impl Filesystem for MemFs {
     ) {
         let add = |listed: &tree::DirEntry| {
             let attr = &listed.attr;
-            reply.add(
-                attr.ino,
-                listed.cookie,
-                &listed.name,
-                &TTL,
-                attr,
-                GENERATION,
-            )
+            reply.add(listed.cookie, &listed.name, &TTL, attr, GENERATION)
         };
         let listed = self.tree.write().list(ino.0, offset, true, add);
         match listed {

@@ -224,7 +224,7 @@ fn parse_mode(text: &str) -> Option<Mode> {
     let digits = text.strip_prefix('+').unwrap_or(text);
     if matches!(digits.len(), 3 | 4) && digits.bytes().all(|b| (b'0'..=b'7').contains(&b)) {
         let mode = u32::from_str_radix(digits, 8).ok()?;
-        return Some(Mode::Octal(mode)).filter(|_| mode <= 0o1777);
+        return (mode <= 0o1777).then_some(Mode::Octal(mode));
     }
     let clauses = text.split(',').map(parse_clause);
     Some(Mode::Symbolic(clauses.collect::<Option<Vec<_>>>()?))

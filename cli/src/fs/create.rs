@@ -98,8 +98,8 @@ pub(super) async fn touch(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
     };
     let both = args.has("a") == args.has("m");
     let times = Times {
-        modified_ms: Some(at).filter(|_| both || args.has("m")),
-        accessed_ms: Some(at).filter(|_| both || args.has("a")),
+        modified_ms: (both || args.has("m")).then_some(at),
+        accessed_ms: (both || args.has("a")).then_some(at),
     };
     for item in run.expand(&args.arguments).await? {
         if !item.exists() && args.has("c") {

@@ -105,7 +105,7 @@ async fn next(text: &str, source: &mut Source) -> Result<Option<BytesMut>> {
     let mut data = BytesMut::with_capacity(BUFFER_SIZE);
     let got = source.read_buf(&mut data).await;
     let got = got.map_err(|error| FsError::path(text, error.to_string()))?;
-    Ok(Some(data).filter(|_| got > 0))
+    Ok((got > 0).then_some(data))
 }
 
 async fn append_local(to: &Item, sources: Vec<(String, Source)>) -> Result<()> {

@@ -198,9 +198,9 @@ impl FakeOm {
             return Some(response);
         }
         let lost = |n: u64| n.checked_sub(1);
-        let lose = || self.lose_replies.fetch_update(SeqCst, SeqCst, lost).is_ok();
+        let lose = || self.lose_replies.try_update(SeqCst, SeqCst, lost).is_ok();
         if let Some(reply) = self.replies.lock().get(&context.call_id()) {
-            return Some(reply.clone()).filter(|_| !lose());
+            return (!lose()).then(|| reply.clone());
         }
         match self.run(request.body.unwrap()) {
             Ok(body) => response.body = Some(body),
@@ -209,7 +209,7 @@ impl FakeOm {
         self.replies
             .lock()
             .insert(context.call_id(), response.clone());
-        Some(response).filter(|_| !lose())
+        (!lose()).then_some(response)
     }
 
     fn run(&self, body: Request) -> Result<ResponseBody, Status> {

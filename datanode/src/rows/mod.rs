@@ -348,9 +348,8 @@ impl BlockDb {
         let rows = DELETE_TXNS.scan(&self.db, &Keys::with_prefix(prefix(container)), usize::MAX);
         let rows = rows.map_err(|error| self.failed(&error))?;
         let locals = |raw: Raw| {
-            let ids = raw.0.chunks_exact(8);
-            ids.map(|id| i64::from_be_bytes(id.try_into().unwrap_or_default()))
-                .collect()
+            let ids = raw.0.as_chunks().0.iter();
+            ids.map(|id| i64::from_be_bytes(*id)).collect()
         };
         Ok(rows
             .into_iter()

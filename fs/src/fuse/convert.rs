@@ -6,9 +6,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use fuser::{FileAttr, FileType, INodeNo, RenameFlags, Request, TimeOrNow};
+use fuser::{FileAttr, FileType, INodeNo, Mode, RenameFlags, Request, TimeOrNow};
 use nix::errno::Errno;
-use nix::libc;
 
 use crate::cache::attr::Attr;
 use crate::errno::Result;
@@ -56,20 +55,24 @@ pub(super) fn file_type(kind: InodeKind) -> FileType {
     }
 }
 
+pub(super) fn bits(mode: Mode) -> u32 {
+    mode.bits().into()
+}
+
 /// Decodes the arguments of mknod(2). Fails with EINVAL for a file type that it cannot create.
-pub(super) fn node_of(mode: u32, rdev: u32) -> Result<NewNode> {
-    let kind = match mode & libc::S_IFMT {
-        libc::S_IFREG | 0 => InodeKind::File,
-        libc::S_IFIFO => InodeKind::Fifo,
-        libc::S_IFSOCK => InodeKind::Socket,
-        libc::S_IFCHR => InodeKind::CharDevice,
-        libc::S_IFBLK => InodeKind::BlockDevice,
-        _ => return Err(Errno::EINVAL.into()),
+pub(super) fn node_of(kind: FileType, mode: u32, rdev: u32) -> Result<NewNode> {
+    let kind = match kind {
+        FileType::RegularFile => InodeKind::File,
+        FileType::NamedPipe => InodeKind::Fifo,
+        FileType::Socket => InodeKind::Socket,
+        FileType::CharDevice => InodeKind::CharDevice,
+        FileType::BlockDevice => InodeKind::BlockDevice,
+        FileType::Directory | FileType::Symlink => return Err(Errno::EINVAL.into()),
     };
     let device = matches!(kind, InodeKind::CharDevice | InodeKind::BlockDevice);
     Ok(NewNode {
         rdev: if device { rdev } else { 0 },
-        ..NewNode::of(kind, mode & 0o7777)
+        ..NewNode::of(kind, mode)
     })
 }
 
@@ -144,22 +147,20 @@ mod tests {
 
     #[test]
     fn mknod_decodes_type_mode_and_device() {
-        let created = |mode| node_of(mode, 7).unwrap();
+        let created = |kind, mode| {
+            let node = node_of(kind, mode, 7).unwrap();
+            (node.kind, node.mode, node.rdev)
+        };
         assert_eq!(
-            (
-                created(libc::S_IFCHR | 0o600).kind,
-                created(libc::S_IFCHR).rdev
-            ),
-            (InodeKind::CharDevice, 7)
+            created(FileType::CharDevice, 0o600),
+            (InodeKind::CharDevice, 0o600, 7)
         );
         assert_eq!(
-            (
-                created(libc::S_IFIFO | 0o4644).mode,
-                created(libc::S_IFIFO).rdev
-            ),
-            (0o4644, 0)
+            created(FileType::NamedPipe, 0o4644),
+            (InodeKind::Fifo, 0o4644, 0)
         );
-        assert_eq!(created(0o644).kind, InodeKind::File);
-        assert!(node_of(libc::S_IFDIR, 0).unwrap_err().is(Errno::EINVAL));
+        assert_eq!(created(FileType::RegularFile, 0o644).0, InodeKind::File);
+        let refused = node_of(FileType::Directory, 0, 0);
+        assert!(refused.unwrap_err().is(Errno::EINVAL));
     }
 }

@@ -98,6 +98,8 @@ fn enable(config: &mut KernelConfig, flag: InitFlags) -> bool {
 
 /// Fails if the kernel lacks file locks or rejects a limit. All other capabilities are optional.
 pub(super) fn negotiate(vfs: &Vfs, config: &mut KernelConfig) -> io::Result<()> {
+    // It changes the layout of SETXATTR, and the first server of this connection may be one that has not asked for it.
+    config.remove_capabilities(InitFlags::FUSE_SETXATTR_EXT);
     let wanted = [
         InitFlags::FUSE_PARALLEL_DIROPS,
         InitFlags::FUSE_ASYNC_DIO,

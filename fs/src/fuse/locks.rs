@@ -4,7 +4,8 @@ use std::io;
 use std::time::Duration;
 
 use fuser::{
-    Errno, FileHandle, INodeNo, InitFlags, KernelConfig, LockOwner, ReplyEmpty, ReplyLock, Request,
+    Errno, FileHandle, INodeNo, InitFlags, KernelConfig, LockOwner, LockType, ReplyEmpty,
+    ReplyLock, Request,
 };
 use nix::libc;
 
@@ -37,7 +38,7 @@ pub(super) struct Arguments {
 }
 
 impl Arguments {
-    pub(super) fn flock(open: OpenFile, owner: LockOwner, kind: i32, pid: u32) -> Self {
+    pub(super) fn flock(open: OpenFile, owner: LockOwner, kind: LockType, pid: u32) -> Self {
         let mut arguments = Self::new(open, owner, (0, u64::MAX), kind, pid);
         arguments.lock.flock = true;
         arguments
@@ -47,12 +48,12 @@ impl Arguments {
         open: OpenFile,
         owner: LockOwner,
         (start, end): (u64, u64),
-        kind: i32,
+        kind: LockType,
         pid: u32,
     ) -> Self {
         let lock = FileLock {
             owner: owner.0,
-            exclusive: kind == libc::F_WRLCK,
+            exclusive: kind == LockType::Write,
             start,
             end,
             pid,
@@ -61,7 +62,7 @@ impl Arguments {
         Self {
             open,
             lock,
-            unlock: kind == libc::F_UNLCK,
+            unlock: kind == LockType::Unlock,
         }
     }
 }
@@ -146,10 +147,10 @@ impl Fuse {
             work,
             |reply, conflict| match conflict {
                 Some(held) if held.exclusive => {
-                    reply.locked(held.start, held.end, libc::F_WRLCK, held.pid)
+                    reply.locked(held.start, held.end, LockType::Write, held.pid)
                 }
-                Some(held) => reply.locked(held.start, held.end, libc::F_RDLCK, held.pid),
-                None => reply.locked(0, 0, libc::F_UNLCK, 0),
+                Some(held) => reply.locked(held.start, held.end, LockType::Read, held.pid),
+                None => reply.locked(0, 0, LockType::Unlock, 0),
             },
         );
     }

@@ -25,21 +25,21 @@ use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use bytes::Bytes;
 use fuser::{
-    BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, FopenFlags, INodeNo,
-    IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate,
-    ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock,
-    ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
+    CopyFileRangeFlags, Errno, FallocateFlags, FileHandle, FileType, Filesystem, FopenFlags,
+    INodeNo, IoctlFlags, KernelConfig, LockOwner, LockType, Mode, OpenFlags, Owner, RenameFlags,
+    ReplyAttr, ReplyCopyFileRange, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus,
+    ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite,
+    ReplyXattr, Request, SecurityContext, SetAttr, Whence, WriteFlags, XattrFlags,
 };
 use tokio::runtime::Handle;
 
 use crate::counts;
 use crate::fuse::busy_poll::BusyPoll;
 use crate::fuse::call::Call;
-use crate::fuse::convert::{caller_of, node_of, owned, rename_target, time};
+use crate::fuse::convert::{bits, caller_of, node_of, owned, rename_target, time};
 use crate::fuse::handover::Handover;
 use crate::fuse::narrow_positions::NarrowPositions;
 use crate::fuse::reply::{done, xattr};
@@ -123,7 +123,6 @@ impl Filesystem for Fuse {
         req: &Request,
         ino: INodeNo,
         _: Option<FileHandle>,
-        _: u32,
         _: fuser::StatxMask,
         reply: fuser::ReplyStatx,
     ) {
@@ -139,31 +138,20 @@ impl Filesystem for Fuse {
         &self,
         req: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        asked: SetAttr,
         handle: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
         kill_privileges: bool,
         reply: ReplyAttr,
     ) {
         let (vfs, caller) = (self.vfs.get(), caller_of(req));
-        let mode = mode.map(|mode| mode & 0o7777);
         let changes = Changes {
-            mode,
-            uid,
-            gid,
-            size,
-            handle: size.and(handle).map(|it| it.0),
-            atime: atime.map(time),
-            mtime: mtime.map(time),
+            mode: asked.mode.map(bits),
+            uid: asked.uid,
+            gid: asked.gid,
+            size: asked.size,
+            handle: asked.size.and(handle).map(|it| it.0),
+            atime: asked.atime.map(time),
+            mtime: asked.mtime.map(time),
             kill_privileges,
         };
         let work = async move {
@@ -186,15 +174,17 @@ impl Filesystem for Fuse {
         req: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        kind: FileType,
+        mode: Mode,
+        umask: Mode,
         rdev: u32,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let (vfs, caller, name) = (self.vfs.get(), caller_of(req), owned(name));
         let work = async move {
-            let node = node_of(mode, rdev)?.with_umask(umask);
+            let node = node_of(kind, bits(mode), rdev)?.with_umask(bits(umask));
             vfs.create_node(&caller, vfs.ino(parent.0), &name, node)
                 .await
                 .map(|attrs| vfs.masked(attrs))
@@ -207,13 +197,14 @@ impl Filesystem for Fuse {
         req: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: Mode,
+        umask: Mode,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let (vfs, caller, name) = (self.vfs.get(), caller_of(req), owned(name));
-        let node = NewNode::of(InodeKind::Directory, mode & 0o7777).with_umask(umask);
+        let node = NewNode::of(InodeKind::Directory, bits(mode)).with_umask(bits(umask));
         let work = async move {
             vfs.create_node(&caller, vfs.ino(parent.0), &name, node)
                 .await
@@ -241,6 +232,7 @@ impl Filesystem for Fuse {
         name: &OsStr,
         target: &Path,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let (vfs, caller, name) = (self.vfs.get(), caller_of(req), owned(name));
@@ -317,17 +309,18 @@ impl Filesystem for Fuse {
         req: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        mode: Mode,
+        umask: Mode,
+        flags: OpenFlags,
         _: bool,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let (vfs, caller, name) = (self.vfs.get(), caller_of(req), owned(name));
-        let node = NewNode::of(InodeKind::File, mode & 0o7777).with_umask(umask);
+        let node = NewNode::of(InodeKind::File, bits(mode)).with_umask(bits(umask));
         let work = async move {
-            vfs.create(&caller, vfs.ino(parent.0), &name, node, flags)
+            vfs.create(&caller, vfs.ino(parent.0), &name, node, flags.0)
                 .await
                 .map(|(attrs, opened)| (vfs.masked(attrs), opened))
         };
@@ -338,20 +331,21 @@ impl Filesystem for Fuse {
         &self,
         req: &Request,
         parent: INodeNo,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        mode: Mode,
+        umask: Mode,
+        flags: OpenFlags,
         _: bool,
         _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         if old_kernel::is_imitated() {
             return reply.error(Errno::ENOSYS);
         }
         let (vfs, caller) = (self.vfs.get(), caller_of(req));
-        let node = NewNode::of(InodeKind::File, mode & 0o7777).with_umask(umask);
+        let node = NewNode::of(InodeKind::File, bits(mode)).with_umask(bits(umask));
         let work = async move {
-            vfs.create_tmpfile(&caller, vfs.ino(parent.0), node, flags)
+            vfs.create_tmpfile(&caller, vfs.ino(parent.0), node, flags.0)
                 .await
                 .map(|(attrs, opened)| (vfs.masked(attrs), opened))
         };
@@ -435,12 +429,11 @@ impl Filesystem for Fuse {
         owner: LockOwner,
         start: u64,
         end: u64,
-        kind: i32,
-        pid: u32,
+        kind: LockType,
         reply: ReplyLock,
     ) {
         let open = self.open_file(ino, fh);
-        let arguments = locks::Arguments::new(open, owner, (start, end), kind, pid);
+        let arguments = locks::Arguments::new(open, owner, (start, end), kind, 0);
         self.get_lock(req, arguments, reply);
     }
 
@@ -452,7 +445,7 @@ impl Filesystem for Fuse {
         owner: LockOwner,
         start: u64,
         end: u64,
-        kind: i32,
+        kind: LockType,
         pid: u32,
         blocking: bool,
         reply: ReplyEmpty,
@@ -468,7 +461,7 @@ impl Filesystem for Fuse {
         ino: INodeNo,
         fh: FileHandle,
         owner: LockOwner,
-        kind: i32,
+        kind: LockType,
         pid: u32,
         blocking: bool,
         reply: ReplyEmpty,
@@ -573,8 +566,9 @@ impl Filesystem for Fuse {
         ino: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
+        flags: XattrFlags,
         _: u32,
+        _: bool,
         reply: ReplyEmpty,
     ) {
         let (vfs, caller) = (self.vfs.get(), caller_of(req));
@@ -583,7 +577,7 @@ impl Filesystem for Fuse {
             value: Bytes::copy_from_slice(value),
         };
         let work = async move {
-            vfs.set_xattr(&caller, vfs.ino(ino.0), attribute, flags)
+            vfs.set_xattr(&caller, vfs.ino(ino.0), attribute, flags.bits())
                 .await
         };
         self.run(req, ("setxattr", ino.0), reply, work, done);
@@ -618,7 +612,7 @@ impl Filesystem for Fuse {
         fh: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         let (vfs, caller) = (self.vfs.get(), caller_of(req));
@@ -627,7 +621,7 @@ impl Filesystem for Fuse {
             offset,
             length,
         };
-        let work = async move { vfs.fallocate(&caller, range, mode).await };
+        let work = async move { vfs.fallocate(&caller, range, mode.bits()).await };
         self.run(req, ("fallocate", ino.0), reply, work, done);
     }
 
@@ -642,7 +636,7 @@ impl Filesystem for Fuse {
         offset: u64,
         length: u64,
         _: CopyFileRangeFlags,
-        reply: ReplyWrite,
+        reply: ReplyCopyFileRange,
     ) {
         let to = FileRange {
             handle: fh.0,
@@ -657,18 +651,17 @@ impl Filesystem for Fuse {
         req: &Request,
         ino: INodeNo,
         fh: FileHandle,
-        offset: i64,
-        whence: i32,
+        offset: u64,
+        whence: Whence,
         reply: ReplyLseek,
     ) {
-        let Ok(from) = u64::try_from(offset) else {
-            return reply.error(Errno::ENXIO);
+        let whence = match whence {
+            Whence::Data => nix::libc::SEEK_DATA,
+            Whence::Hole => nix::libc::SEEK_HOLE,
         };
         let vfs = self.vfs.get();
-        let work = async move { vfs.seek(fh.0, from, whence).await };
-        self.run(req, ("lseek", ino.0), reply, work, |reply, found| {
-            reply.offset(i64::try_from(found).unwrap_or(i64::MAX))
-        });
+        let work = async move { vfs.seek(fh.0, offset, whence).await };
+        self.run(req, ("lseek", ino.0), reply, work, ReplyLseek::offset);
     }
 
     fn ioctl(

@@ -5,9 +5,9 @@ use std::os::unix::ffi::OsStrExt;
 
 use bytes::Bytes;
 use fuser::{
-    Errno, FileHandle, FopenFlags, Generation, INodeNo, ReplyAttr, ReplyCreate, ReplyData,
-    ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLock, ReplyLseek, ReplyOpen,
-    ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, StatxAttr,
+    Errno, FileHandle, FopenFlags, Generation, ReplyAttr, ReplyCopyFileRange, ReplyCreate,
+    ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLock, ReplyLseek,
+    ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, StatxAttr,
 };
 use nix::libc;
 
@@ -51,6 +51,7 @@ macro_rules! refuse {
 
 refuse!(
     ReplyAttr,
+    ReplyCopyFileRange,
     ReplyCreate,
     ReplyData,
     ReplyDirectory,
@@ -99,6 +100,7 @@ pub(super) trait Grants<T> {
 }
 
 impl<T> Grants<T> for ReplyAttr {}
+impl<T> Grants<T> for ReplyCopyFileRange {}
 impl<T> Grants<T> for ReplyData {}
 impl<T> Grants<T> for ReplyEmpty {}
 impl<T> Grants<T> for ReplyLock {}
@@ -231,11 +233,9 @@ pub(super) fn created(reply: ReplyCreate, (attrs, opened): (AttrReply, Opened)) 
 
 /// Adds an entry to a listing. Returns true if it does not fit.
 pub(super) fn add(reply: &mut ReplyDirectoryPlus, entry: &DirEntry<'_>) -> bool {
-    let ino = INodeNo(entry.attr.ino);
     let name = OsStr::from_bytes(entry.name);
     let attr = file_attr(&entry.attr);
     reply.add(
-        ino,
         entry.next,
         name,
         &entry.valid,

@@ -3,7 +3,9 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use fuser::{FileHandle, LockOwner, OpenFlags, ReplyWrite, Request, WriteFlags};
+use fuser::{
+    FileHandle, LockOwner, OpenFlags, ReplyCopyFileRange, ReplyWrite, Request, WriteFlags,
+};
 use futures::FutureExt;
 use ozone_client::timesheet::Waited;
 
@@ -18,7 +20,7 @@ use crate::ledger::change::{RESENT, is_resent};
 use crate::profile::recording::note_bytes;
 use crate::vfs::arguments::FileRange;
 
-/// Longest copy of one request, in bytes. The reply counts them in 32 bits.
+/// Longest copy of one request, in bytes. Older kernels count them in 32 bits.
 const MAX_COPY: u64 = 1 << 31;
 
 pub(super) fn decode(
@@ -50,7 +52,7 @@ impl Fuse {
         req: &Request,
         from: (u64, u64),
         (ino, mut to): (fuser::INodeNo, FileRange),
-        reply: ReplyWrite,
+        reply: ReplyCopyFileRange,
     ) {
         to.length = to.length.min(MAX_COPY);
         let (vfs, caller) = (self.vfs.get(), caller_of(req));
@@ -62,7 +64,7 @@ impl Fuse {
             work,
             |reply, copied| {
                 note_bytes(copied, copied);
-                reply.written(u32::try_from(copied).unwrap_or(u32::MAX));
+                reply.copied(copied);
             },
         );
     }

@@ -190,8 +190,7 @@ fn config(options: &MountOptions) -> Config {
     let mut config = Config::default();
     config.mount_options = vec![
         MountOption::FSName(options.source.clone()),
-        // The type shows as fuse.ozone. (`Subtype` of fuser does not reach the kernel.)
-        MountOption::CUSTOM("subtype=ozone".to_owned()),
+        MountOption::Subtype("ozone".to_owned()),
         pick(options.relatime, MountOption::Atime, MountOption::NoAtime),
         pick(options.read_only, MountOption::RO, MountOption::RW),
         pick(options.sync, MountOption::Sync, MountOption::Async),

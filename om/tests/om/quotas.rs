@@ -10,7 +10,7 @@ use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{BucketArgs, DeleteKeyRequest, KeyArgs, SetBucketPropertyRequest, Status};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::objects::{args, put};
 use crate::old_rows;

@@ -12,7 +12,7 @@ use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::fixture::snapshot;
 use crate::kept_files;

@@ -12,7 +12,7 @@ use ozone_proto::om::*;
 use ozone_proto::settings::{SetBucketSettingRequest, SettingKind, Versioning};
 use ozone_proto::version;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::object_store::object_store;
 use crate::objects::{args, delete, page, put};

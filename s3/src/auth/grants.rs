@@ -73,11 +73,10 @@ impl Holder {
             }
         }
         match headers.get("x-amz-acl").filter(|canned| !canned.is_empty()) {
-            None => Ok(Some(granted).filter(|_| {
-                PERMISSIONS
-                    .iter()
-                    .any(|(_, header, ..)| headers.contains_key(*header))
-            })),
+            None => Ok(PERMISSIONS
+                .iter()
+                .any(|(_, header, ..)| headers.contains_key(*header))
+                .then_some(granted)),
             Some(canned) if granted.is_empty() => self
                 .canned(&String::from_utf8_lossy(canned.as_bytes()))
                 .map(Some),

@@ -271,9 +271,7 @@ impl Allocator {
         let model = self.store.model();
         let free = |pipeline: &Pipeline, spills: bool| {
             let part = |id: &DatanodeId| {
-                let free = self
-                    .nodes
-                    .free(*id, Some(pipeline.class()).filter(|_| !spills));
+                let free = self.nodes.free(*id, (!spills).then_some(pipeline.class()));
                 free.div_ceil(model.memberships(*id, pipeline.policy()).max(1))
             };
             pipeline.members.iter().map(part).min().unwrap_or(0)

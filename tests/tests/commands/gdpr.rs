@@ -9,7 +9,7 @@ use ozone_tests::content::{files_containing, rng, write_durably};
 use ozone_tests::s3::S3;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::Value;
 
 pub(super) const MARKER: &str = "personal data";

@@ -12,7 +12,7 @@ use ozone_tests::erasure::SCHEME;
 use ozone_tests::s3::S3;
 use ozone_tests::shell::errno;
 use ozone_tests::{Cluster, ClusterOptions};
-use rand::Rng;
+use rand::RngExt;
 use rustix::fs::copy_file_range;
 
 use super::gdpr::{MIB, assert_content, put, wait_until_packed};

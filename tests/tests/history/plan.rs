@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ozone_tests::Daemon;
 use ozone_tests::content::number;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use ozone_tests::wait::wait_for;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::TIMEOUT;
 use crate::check::model::{Op, Outcome};

@@ -118,7 +118,7 @@ fn cached_pages_are_invalidated_when_another_mount_gets_the_delegation() {
     write_durably(&mounts.here.join("f"), &[b'a'; 10_000]).unwrap();
     let open = fs::File::open(mounts.there.join("f")).unwrap();
     let mut buffer = vec![0; 10_000];
-    for round in [b'b', b'c', b'd'] {
+    for round in *b"bcd" {
         open.read_exact_at(&mut buffer, 0).unwrap();
         // The delegation invalidates the second mount's whole cache, and that mount gets no further invalidations.
         mounts.cluster.await_delegation(&mounts.here);

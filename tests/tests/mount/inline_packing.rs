@@ -8,7 +8,7 @@ use std::time::Duration;
 use ozone_tests::content::{bytes, rng, rounds};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
-use rand::Rng;
+use rand::RngExt;
 
 /// Bytes of one append.
 const RECORD: usize = 300;

@@ -13,7 +13,7 @@ use ozone_tests::power::PowerDisk;
 use ozone_tests::shell::run;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
-use rand::Rng;
+use rand::RngExt;
 
 const MIB: usize = 1 << 20;
 /// Bounds both the idle cluster's memory and its growth during a copy. Smaller than the file.

@@ -12,7 +12,7 @@ use ozone_tests::shared::Bucket;
 use ozone_tests::shell::run;
 use ozone_tests::wait::{SetOnDrop, wait_for};
 use ozone_tests::{Cluster, ClusterOptions};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 const PAGE: usize = 4096;
@@ -238,9 +238,12 @@ fn a_write_with_rwf_dsync_is_durable() {
     let mut cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("vol", "bucket");
     cluster.await_delegation(&bucket);
-    let script = "import os, sys\n\
-        file = os.open(sys.argv[1], os.O_WRONLY | os.O_CREAT)\n\
-        os.pwritev(file, [b'durable'], 0, os.RWF_DSYNC)\n\
+    // Some builds of Python refuse the flags of `os.pwritev`.
+    let script = "import ctypes, os, sys\n\
+        file, RWF_DSYNC = os.open(sys.argv[1], os.O_WRONLY | os.O_CREAT), 2\n\
+        data = ctypes.create_string_buffer(b'durable')\n\
+        vector = (ctypes.c_size_t * 2)(ctypes.addressof(data), 7)\n\
+        assert ctypes.CDLL(None).pwritev2(file, vector, 1, ctypes.c_int64(0), RWF_DSYNC) == 7\n\
         print('written', flush=True)\n\
         sys.stdin.read()\n";
     let path = bucket.join("f");

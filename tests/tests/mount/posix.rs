@@ -13,7 +13,7 @@ use nix::sys::statvfs::statvfs;
 use ozone_tests::content::{bytes, rng};
 use ozone_tests::shared::Bucket;
 use ozone_tests::shell::{errno, run};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 fn read_write() -> OpenOptions {

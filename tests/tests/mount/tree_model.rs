@@ -6,7 +6,7 @@ use std::{fs, io};
 use ozone_tests::content::{number, rng};
 use ozone_tests::tree::{Change, compare};
 use ozone_tests::{Cluster, ClusterOptions};
-use rand::Rng;
+use rand::RngExt;
 
 #[test]
 fn random_tree_changes_match_a_local_directory_on_all_mounts() {

@@ -12,7 +12,7 @@ use ozone_tests::content::{bytes, number, rng};
 use ozone_tests::s3::{Request, S3};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 const MIB: usize = 1 << 20;

@@ -97,7 +97,7 @@ impl NativeAcl for InodeRow {
 
     fn native_acl(&self) -> Vec<AclEntry> {
         let owner = AclEntry {
-            id: Some(self.uid).filter(|_| self.owner.is_empty()),
+            id: self.owner.is_empty().then_some(self.uid),
             ..AclEntry::new(AclType::User, &self.owner, ALL)
         };
         let (all, mut list) = (class_bits(self), vec![owner]);

@@ -14,7 +14,7 @@ use ozone_raft::{
     Group, GroupConfig, HostConfig, Peer, RaftError, RaftHost, RaftOptions, ServiceConfig,
     StateMachine,
 };
-use rand::Rng;
+use rand::RngExt;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 use tonic::transport::Server;

@@ -86,8 +86,8 @@ pub(crate) async fn wait_for_voters(cluster: &Cluster, voters: &[usize]) {
 async fn a_moved_member_names_its_new_address_before_the_log_does() {
     let mut cluster = three().await;
     cluster.wait_for(0, id(), "k59", "1").await;
-    for at in 0..3 {
-        cluster.members[at].stop().await;
+    for member in &mut cluster.members[..3] {
+        member.stop().await;
     }
     serve_clients_at(&mut cluster, 0, 3, "moved:9862").await;
     let first = async || cluster.members[0].group(id()).members().first().cloned();

@@ -17,7 +17,7 @@ use ozone_proto::om::{DeleteKeyRequest, KeyArgs, PutKeyRequest, Status};
 use ozone_proto::version;
 use ozone_tables::{DraftKey, FileId};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::rig::{CELL, Cells, Rig};
 use crate::object_store::object_store;

@@ -10,7 +10,7 @@ use ozone_proto::restore::restore_step::Action;
 use ozone_proto::restore::*;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::fixture::snapshot;

@@ -14,7 +14,7 @@ use ozone_proto::settings::Journal;
 use ozone_tables::ChildKey;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::bounds::{SMALLEST, trim};
 use crate::objects::{self, args};

@@ -129,7 +129,7 @@ pub(crate) async fn run(command: NamespaceCommand, config: &Config) -> Result<()
                 false => {
                     print_du(
                         path,
-                        Some(totals.usage).filter(|_| !no_header),
+                        (!no_header).then_some(totals.usage),
                         &entries,
                         replica,
                     )

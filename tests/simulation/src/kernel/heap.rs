@@ -118,7 +118,7 @@ fn allocate(size: usize, alignment: usize) -> Option<*mut c_void> {
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn malloc(size: usize) -> *mut c_void {
+unsafe extern "C" fn malloc(size: usize) -> *mut c_void {
     // SAFETY: no conditions.
     allocate(size, MIN_BLOCK).unwrap_or_else(|| unsafe { __libc_malloc(size) })
 }

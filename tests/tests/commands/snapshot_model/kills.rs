@@ -11,7 +11,7 @@ use ozone_tests::erasure::SHORT_DELAY;
 use ozone_tests::minio::Minio;
 use ozone_tests::panics::assert_no_panic;
 use ozone_tests::{Daemon, DaemonOptions, Daemons, http, metrics};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::Value;
 

@@ -16,7 +16,7 @@ use ozone_tests::power::PowerDisk;
 use ozone_tests::tree::{Change, Tree, assert_same, scan};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 const RECLAIM_TIMEOUT: Duration = Duration::from_secs(60);

@@ -13,7 +13,7 @@ use ozone_tests::tree::{Change, Tree, assert_same, capture};
 use ozone_tests::wait::wait_for;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 
 use super::kills::Side::{self, Source, Target};

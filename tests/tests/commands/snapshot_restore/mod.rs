@@ -13,7 +13,7 @@ use ozone_tests::shell::run;
 use ozone_tests::tree::{Change, Tree, assert_same, capture};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use serde_json::Value;
 
@@ -151,7 +151,7 @@ fn random_trees_return_to_any_snapshot() {
         }
         let (expected, name) = states.choose(&mut rng).unwrap();
         let tops = expected.keys().filter(|it| it.iter().count() == 1);
-        for top in Vec::from_iter(tops).choose_multiple(&mut rng, 2) {
+        for top in Vec::from_iter(tops).sample(&mut rng, 2) {
             restore_alone(&cluster, name, top);
         }
         restore(&cluster, &format!("vol/data {name} --no-undo"));

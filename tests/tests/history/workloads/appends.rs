@@ -1,6 +1,6 @@
 //! One file that all clients append to, truncate and read.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Program, direct_kind, open_readers};
 use crate::check::Via;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::Program;
 use super::names::{FILES, Names, get, list, name, stat};

@@ -1,6 +1,6 @@
 //! Readers and writers of one file under advisory locks. A lock is held over several steps, so that faults find holders.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::overwrites::{BYTES, Overwrites, offset, read, write};
 use super::{Program, Workload};

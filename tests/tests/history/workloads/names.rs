@@ -1,7 +1,7 @@
 //! Four names in two directories. A file is complete before it gets one of them, and never changes. Its bytes and its size
 //! both identify it.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::Program;
 use crate::check::Via;

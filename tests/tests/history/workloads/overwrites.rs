@@ -1,6 +1,6 @@
 //! Three bytes of one file are registers. Two of them share a page. A single byte cannot be read half written.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Program, direct_kind, open_readers};
 use crate::check::Via;

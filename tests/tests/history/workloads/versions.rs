@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use ozone_tests::s3::Response;
 use ozone_tests::wait::wait_for;
-use rand::Rng;
+use rand::RngExt;
 
 use super::Program;
 use crate::TIMEOUT;

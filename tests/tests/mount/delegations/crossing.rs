@@ -8,7 +8,7 @@ use std::path::Path;
 use ozone_tests::content::{number, rng};
 use ozone_tests::layout::link_count;
 use ozone_tests::tree::{Change, compare};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Team, ensure, fsync, names};
 use crate::shared_names::{on_both, succeeds};

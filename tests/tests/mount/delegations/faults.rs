@@ -6,7 +6,7 @@ use ozone_tests::ClusterOptions;
 use ozone_tests::cluster::{EVICTION_TIMEOUT, Paused};
 use ozone_tests::content::{number, rng};
 use ozone_tests::tree::compare;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{BUCKET, Team, ensure, fsync, names};
 

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use ozone_tests::content::{bytes, number, rng, write_durably};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{CRASH_LOOP, Fixture};
 
@@ -81,7 +81,7 @@ impl Drop for Load {
     }
 }
 
-fn pause(rng: &mut impl Rng) {
+fn pause(rng: &mut impl RngExt) {
     std::thread::sleep(Duration::from_millis(rng.random_range(0..MAX_PAUSE_MS)));
 }
 

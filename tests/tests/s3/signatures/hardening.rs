@@ -9,7 +9,7 @@ use std::time::Duration;
 use ozone_tests::cluster::binary;
 use ozone_tests::content::{number, rng};
 use ozone_tests::s3::{Request, S3};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{assert_no_key, get, header, put, refused, shared, vault};
 

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use ozone_tests::content::{bytes, rng, rounds};
 use ozone_tests::power::PowerDisk;
 use ozone_tests::{Cluster, ClusterOptions, erasure};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use appends::Appends;

@@ -9,7 +9,7 @@ use std::sync::mpsc::Sender;
 use nix::errno::Errno;
 use ozone_tests::tree::{Change, scan};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::Written;
 

@@ -7,7 +7,7 @@ use ozone_tests::corrupt::flip;
 use ozone_tests::wait::wait_for;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::disk::Disk;
 use super::fleet::{Fleet, datanodes};
@@ -148,7 +148,7 @@ impl Drill<'_> {
                 .map(stored_on)
                 .find(|stored| !stored.is_empty())
                 .unwrap();
-            let chosen = stored.into_iter().choose_multiple(&mut rng, 3);
+            let chosen = stored.into_iter().sample(&mut rng, 3);
             for (n, (file, location)) in chosen.into_iter().enumerate() {
                 let offset = location.offset + rng.random_range(0..location.length);
                 println!("  damages {}", location.path().display());

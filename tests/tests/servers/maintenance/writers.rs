@@ -172,7 +172,7 @@ impl Writers {
             .rev()
             .skip(KEPT)
             .filter(|key| *key != open_key);
-        for key in middle.choose_multiple(&mut rand::rng(), surplus) {
+        for key in middle.sample(&mut rand::rng(), surplus) {
             self.ledger.lock().unwrap().remove(&key);
             fs::remove_file(self.dir.join(key)).unwrap();
         }

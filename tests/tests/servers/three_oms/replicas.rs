@@ -7,7 +7,7 @@ use ozone_tests::Daemon;
 use ozone_tests::content::{number, rng};
 use ozone_tests::tree::{Change, compare};
 use ozone_tests::wait::wait_for;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{TIMEOUT, start};
 
@@ -27,7 +27,7 @@ impl Drop for KillOnDrop {
 }
 
 /// Returns a random shell command. Many fail, which is a result of apply too.
-fn shell_command(rng: &mut impl Rng, file: &str) -> String {
+fn shell_command(rng: &mut impl RngExt, file: &str) -> String {
     let (n, other) = (rng.random_range(0..4), rng.random_range(0..4));
     let bucket = format!("vol/bucket{}", rng.random_range(0..2));
     match rng.random_range(0..10) {

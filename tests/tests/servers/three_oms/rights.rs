@@ -180,7 +180,7 @@ impl Keys {
 }
 
 /// Makes a random change in the model, and returns its command. A policy is written to `dir`.
-fn change(model: &mut Model, rng: &mut impl rand::Rng, dir: &Path) -> String {
+fn change(model: &mut Model, rng: &mut impl rand::RngExt, dir: &Path) -> String {
     let holders = [&PEOPLE[..], &GROUPS, &GROUPS].concat();
     let (user, group) = (*PEOPLE.choose(rng).unwrap(), *GROUPS.choose(rng).unwrap());
     let missing = POLICIES.iter().find(|it| !model.policies.contains_key(*it));

@@ -17,7 +17,7 @@ use ozone_tests::content::{number, rng};
 use ozone_tests::scms::{ALL, Scms, TIMEOUT};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use tokio::runtime::Runtime;
 use tonic::transport::Channel;
@@ -80,7 +80,7 @@ impl Caller {
         }
     }
 
-    async fn allocate(&mut self, rng: &mut impl Rng, issued: &mut Issued) -> Result<(), String> {
+    async fn allocate(&mut self, rng: &mut impl RngExt, issued: &mut Issued) -> Result<(), String> {
         let factor = [ReplicationFactor::One, ReplicationFactor::Three].choose(rng);
         let body = Body::AllocateScmBlockRequest(AllocateScmBlockRequestProto {
             size: 1 << 20,
@@ -136,7 +136,7 @@ impl Caller {
     }
 
     /// Makes one random operation. It may be refused, for example while no pipeline is open.
-    async fn step(&mut self, rng: &mut impl Rng, issued: &mut Issued) -> Result<(), String> {
+    async fn step(&mut self, rng: &mut impl RngExt, issued: &mut Issued) -> Result<(), String> {
         let Some(newest) = issued.live.last().copied() else {
             return self.allocate(rng, issued).await;
         };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use ozone_common::disk::{FaultyDisk, OpenMode, PowerCut};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::super::frame;
 use super::super::segment::{FILE_HEADER, read_salt};

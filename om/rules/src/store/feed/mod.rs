@@ -244,7 +244,7 @@ mod tests {
     use ozone_kv::{DbOptions, EncodeKey, RowSource, TableSpec, WriteTarget};
     use ozone_proto::ids::BucketId;
     use ozone_tables::{Counter, LastCommandKey, OwnerKey, TokenKey, partitions};
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
     use crate::tables;

@@ -68,7 +68,8 @@ impl Stamps {
         bytes.try_get_u32().ok().filter(|it| *it == crc32c(bytes))?;
         let mut stamps = Self::new(bytes.try_get_u64().ok()?);
         let last = bytes.try_get_u64().ok()?;
-        for mut entry in bytes.chunks_exact(ENTRY_BYTES) {
+        for entry in bytes.as_chunks::<ENTRY_BYTES>().0 {
+            let mut entry = &entry[..];
             let slot = usize::from(entry.get_u16());
             stamps.indexes[slot] = entry.get_u64();
         }

@@ -91,17 +91,17 @@ impl WriteOperation for RestoreSnapshotRequest {
         let job = match job::find(apply, bucket.id())? {
             Some(running) if running.is_running() => attach(self, &source, running)?,
             last => {
+                let before = last.map_or(0, |it| it.overdrafts);
+                let overdrafts = overdrafts(self, apply, &bucket, before)?;
+                // The job needs this snapshot in any case. At its end, it deletes one whose name it lacks.
+                let mut undo_snapshot = take_snapshot(self, apply, &bucket)?;
+                if self.no_undo {
+                    undo_snapshot.clear();
+                }
                 let options = RestoreJob {
                     path: self.path.clone(),
-                    overdrafts: overdrafts(
-                        self,
-                        apply,
-                        &bucket,
-                        last.map_or(0, |it| it.overdrafts),
-                    )?,
-                    undo_snapshot: Some(take_snapshot(self, apply, &bucket)?)
-                        .filter(|_| !self.no_undo)
-                        .unwrap_or_default(),
+                    overdrafts,
+                    undo_snapshot,
                     ..Default::default()
                 };
                 kept_drafts::set_aside_below(apply, &bucket_root(&bucket), &self.path)?;

@@ -3,7 +3,7 @@
 use std::fs;
 
 use ozone_tests::s3::{Request, Response, S3};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use time::OffsetDateTime;

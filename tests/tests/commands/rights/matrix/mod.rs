@@ -193,9 +193,7 @@ fn each_operation_needs_the_rights_of_the_page_and_no_others() {
         }
     }
     let mut wrong = Vec::new();
-    let sample = cases
-        .iter()
-        .choose_multiple(&mut rng(), number("CASES", 10));
+    let sample = cases.iter().sample(&mut rng(), number("CASES", 10));
     for (at, ((held, _), entries)) in sample.into_iter().enumerate() {
         let fixture = Fixture::new(secure, format!("case-{at}"), entries);
         fixture.grant(secure, held);

@@ -15,7 +15,7 @@ use ozone_tests::erasure::SCHEME;
 use ozone_tests::schedule::scheduled;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, Daemons};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::{DATA, TIMEOUT, assert_content, await_cold, json, options};

@@ -10,9 +10,9 @@ use std::time::SystemTime;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use ozone_tests::ageing::{PAGE, overwrite, punch};
 use ozone_tests::content::bytes;
-use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
+use rand::{RngExt, SeedableRng};
 use rustix::fs::copy_file_range;
 
 use super::Admin;
@@ -154,7 +154,7 @@ impl Files {
     }
 
     fn scatter(&mut self, name: &str, bytes: usize) {
-        let mut rng = self.rng.clone();
+        let mut rng = StdRng::from_rng(&mut self.rng);
         self.change(name, "overwrite pages", |file, content, _| {
             let bytes = bytes.min(content.len());
             overwrite(file, content, bytes, &mut rng);

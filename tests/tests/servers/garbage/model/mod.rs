@@ -15,7 +15,7 @@ use ozone_tests::power::PowerDisk;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemons, erasure};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use self::faults::Fault;
 use self::files::Files;

@@ -18,7 +18,7 @@ use ozone_proto::virtual_block::GetMapRequest;
 use ozone_security::token::Token;
 use prost::Message;
 use protox::prost_reflect::{DynamicMessage, Value};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::fixture::{CHUNK, datanode_seeds};

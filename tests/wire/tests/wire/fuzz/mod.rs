@@ -28,7 +28,7 @@ use ozone_tests::content::{number, rng, rounds};
 use ozone_tests::{Daemon, Daemons};
 use prost::Message;
 use protox::prost_reflect::{DescriptorPool, DynamicMessage};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior};

@@ -5,7 +5,7 @@ use std::net::{Shutdown, TcpStream};
 
 use ozone_tests::content::{rng, rounds};
 use ozone_tests::webhdfs::{HttpFs, WebHdfs};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
