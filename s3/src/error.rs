@@ -74,26 +74,16 @@ pub(crate) fn invalid_range(requested: &str, size: u64) -> S3Error {
     error
 }
 
-/// Messages for the error codes that `s3s` returns without one.
-const DEFAULT_MESSAGES: [(&str, &str); 5] = [
-    (
-        "SignatureDoesNotMatch",
-        "The request signature we calculated does not match the signature you provided. Check your key and signing \
-         method.",
-    ),
+/// The start of the default messages of `s3s` that are passages of Amazon's manual.
+const MANUAL_PASSAGE: &str = "<Message>This happens when ";
+
+/// Replacements for those messages, by error code.
+const DEFAULT_MESSAGES: [(&str, &str); 2] = [
     (
         "MalformedXML",
         "The XML you provided was not well-formed or did not validate against our published schema",
     ),
     ("MissingRequestBodyError", "Request body is empty"),
-    (
-        "IncompleteBody",
-        "You did not provide the number of bytes specified by the Content-Length HTTP header",
-    ),
-    (
-        "MethodNotAllowed",
-        "The specified method is not allowed against this resource",
-    ),
 ];
 
 /// Adds missing elements to an error response: the message, those of the handler, clock skew details and the request id.
@@ -103,11 +93,11 @@ pub(crate) fn add_error_details(response: &mut Response<Body>, date: Option<&str
         true => return,
         false => response.body().bytes().unwrap_or_default(),
     };
-    let text = String::from_utf8_lossy(&body);
+    let mut text = String::from_utf8_lossy(&body).into_owned();
     let carried = response.headers_mut().remove(ELEMENTS_HEADER);
     let carried = carried.as_ref().and_then(|value| value.to_str().ok());
     let mut elements = carried.unwrap_or_default().to_owned();
-    if !text.ends_with("</Error>") || response.status() == StatusCode::NOT_MODIFIED {
+    if !text.ends_with("</Error>") {
         return;
     }
     // `s3s` drops the type from an error that has headers.
@@ -116,13 +106,16 @@ pub(crate) fn add_error_details(response: &mut Response<Body>, date: Option<&str
         HeaderValue::from_static("application/xml"),
     );
     let is = |code: &str| text.contains(&format!("<Code>{code}</Code>"));
-    if let Some((_, message)) = DEFAULT_MESSAGES.iter().find(|(code, _)| is(code))
-        && !text.contains("<Message>")
-    {
-        elements += &format!("<Message>{message}</Message>");
-    }
+    let message = DEFAULT_MESSAGES.iter().find(|(code, _)| is(code));
     if is("RequestTimeTooSkewed") {
         elements += &skew(date.unwrap_or_default());
+    }
+    if let Some((_, message)) = message
+        && let Some((before, rest)) = text.split_once(MANUAL_PASSAGE)
+        && let Some((_, after)) = rest.split_once("</Message>")
+    {
+        text = format!("{before}{after}");
+        elements.insert_str(0, &format!("<Message>{message}</Message>"));
     }
     if let Some(id) = ozone_common::request::current_id() {
         elements += &format!("<RequestId>{id}</RequestId>");

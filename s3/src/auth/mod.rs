@@ -6,3 +6,4 @@ pub(crate) mod region;
 pub(crate) mod signature;
 pub(crate) mod unsigned;
 pub(crate) mod users;
+pub(crate) mod version2;

@@ -244,7 +244,7 @@ fn http_time(value: &HeaderValue) -> Option<OffsetDateTime> {
     OffsetDateTime::parse(value.to_str().ok()?, &Rfc2822).ok()
 }
 
-/// Also checks the age of the request, which `s3s` does not.
+/// Also checks the age of the request.
 fn parse_v2_header(request: &Parts, query: &[(String, String)]) -> S3Result<Signed> {
     check_v2_parameters(query)?;
     if is_sts(&request.method, &request.uri) {
@@ -285,21 +285,11 @@ fn parse_v2_header(request: &Parts, query: &[(String, String)]) -> S3Result<Sign
     }
 }
 
-/// Returns the other URI that a request to `/BUCKET` may have signed with Version 2: boto3 signs `/BUCKET/`.
-pub(crate) fn v2_bucket_with_slash(request: &Parts) -> Option<http::Uri> {
-    let is_v2 = request
-        .headers
-        .get(header::AUTHORIZATION)?
-        .as_bytes()
-        .starts_with(b"AWS ");
-    let bucket = request.uri.path().strip_prefix('/')?;
-    if !is_v2 || bucket.is_empty() || bucket.contains('/') {
-        return None;
-    }
-    let query = request.uri.query().map(|query| format!("?{query}"));
-    format!("/{bucket}/{}", query.unwrap_or_default())
-        .parse()
-        .ok()
+/// Converts a date of RFC 2822 to the format of Version 4.
+pub(super) fn amz_date(date: &HeaderValue) -> Option<HeaderValue> {
+    let format = time::macros::format_description!("[year][month][day]T[hour][minute][second]Z");
+    let time = http_time(date)?.checked_to_offset(UtcOffset::UTC)?;
+    HeaderValue::try_from(time.format(format).ok()?).ok()
 }
 
 /// Derives a missing `x-amz-date` of Version 4 from `Date`, because `s3s` reads only the former.
@@ -310,13 +300,9 @@ pub(crate) fn copy_date(headers: &mut HeaderMap) {
     let Some(date) = headers.get(header::DATE).filter(|_| is_v4).cloned() else {
         return;
     };
-    let format = time::macros::format_description!("[year][month][day]T[hour][minute][second]Z");
-    let converted =
-        http_time(&date).and_then(|it| it.checked_to_offset(UtcOffset::UTC)?.format(format).ok());
-    let converted = converted.and_then(|text| HeaderValue::try_from(text).ok());
     headers
         .entry("x-amz-date")
-        .or_insert(converted.unwrap_or(date));
+        .or_insert(amz_date(&date).unwrap_or(date));
 }
 
 fn parse_v2_query(path: &str, query: &[(String, String)]) -> S3Result<Signed> {
@@ -346,13 +332,14 @@ fn check_scope(credential: &str, scope_end: &str) -> Result<(), ()> {
     }
 }
 
-/// Copies the headers carried in a presigned URL's query into the request headers.
+/// Copies the headers carried in a presigned URL's query into the request headers, and returns their names.
 ///
 /// Skips a checksum of empty content: the JavaScript SDK signs one when the content is not yet known.
-pub(crate) fn copy_query_headers(request: &mut Parts) -> S3Result<()> {
+pub(crate) fn copy_query_headers(request: &mut Parts) -> S3Result<Vec<String>> {
     let query = parameters(request.uri.query().unwrap_or_default());
+    let mut copied = Vec::new();
     let Some(version) = presigned(&query) else {
-        return Ok(());
+        return Ok(copied);
     };
     for (name, value) in query {
         let lower = name.to_ascii_lowercase();
@@ -375,8 +362,9 @@ pub(crate) fn copy_query_headers(request: &mut Parts) -> S3Result<()> {
             // Version 2 signs these as headers, so the client may also have sent them. Avoid a duplicate.
             Presigned::V2 => drop(request.headers.entry(header).or_insert(value)),
         }
+        copied.push(lower);
     }
-    Ok(())
+    Ok(copied)
 }
 
 #[cfg(test)]

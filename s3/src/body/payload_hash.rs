@@ -4,12 +4,13 @@
 use std::sync::Arc;
 
 use futures::StreamExt;
+use http::HeaderMap;
 use http::request::Parts;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use parking_lot::Mutex;
 use ring::digest::{Context, SHA256};
-use s3s::{Body, S3Result, StdError};
+use s3s::{Body, S3Result, StdError, s3_error};
 use sha2::{Digest, Sha256};
 
 use crate::body::upload::payload_mismatch;
@@ -30,6 +31,17 @@ impl DocumentHash {
             true => Err(payload_mismatch()),
             false => Ok(()),
         }
+    }
+}
+
+/// Refuses a hash in Base64. `s3s` would accept it, but this module and policies know only the hexadecimal form.
+pub(crate) fn reject_base64(headers: &HeaderMap) -> S3Result<()> {
+    match headers.get("x-amz-content-sha256") {
+        Some(hash) if hash.as_bytes().ends_with(b"=") => Err(s3_error!(
+            SignatureDoesNotMatch,
+            "invalid header: x-amz-content-sha256"
+        )),
+        _ => Ok(()),
     }
 }
 

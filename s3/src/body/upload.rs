@@ -312,7 +312,7 @@ pub(super) fn payload_mismatch() -> S3Error {
     )
 }
 
-/// Maps a body stream error to an S3 error. Matches on the text because `s3s` does not export the error types.
+/// Maps a body stream error to an S3 error. Matches on the text because `s3s` wraps the errors of our own streams.
 pub(crate) fn stream_error(error: s3s::StdError) -> S3Error {
     let text = match error.downcast::<S3Error>() {
         Ok(refusal) => return *refusal,

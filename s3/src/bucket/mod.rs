@@ -107,6 +107,7 @@ impl Gateway {
         }
         Ok(S3Response::new(CreateBucketOutput {
             location: Some(format!("/{bucket}")),
+            bucket_arn: None,
         }))
     }
 

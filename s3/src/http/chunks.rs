@@ -1,5 +1,5 @@
-//! Bounds the chunk size of `aws-chunked` bodies. `s3s` buffers each chunk whole, at whatever size the client chose.
-//! This module splits unsigned chunks first. Signed chunks cannot be split, so oversized ones are rejected.
+//! Bounds the chunk size of `aws-chunked` bodies. `s3s` buffers each chunk with a signature whole, even in an unsigned body.
+//! This module rewrites and splits the chunks of an unsigned body. Signed chunks cannot be split, so oversized ones are rejected.
 
 use std::io;
 

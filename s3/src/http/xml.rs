@@ -2,27 +2,50 @@
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response};
-use s3s::xml::{SerResult, Serializer};
+use s3s::xml::{SerResult, Serialize, Serializer};
 use s3s::{Body, S3Error, S3Response, S3Result};
 
 use crate::error::is_xml_char;
 
 pub(crate) const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
-/// Returns a response with the root element that `write` produces.
-pub(crate) fn response(
-    write: impl FnOnce(&mut Serializer<&mut Vec<u8>>) -> SerResult,
-) -> S3Result<S3Response<Body>> {
+fn document(write: impl FnOnce(&mut Serializer<&mut Vec<u8>>) -> SerResult) -> S3Result<Vec<u8>> {
     let mut text = Vec::new();
     let mut xml = Serializer::new(&mut text);
     xml.decl()
         .and_then(|()| write(&mut xml))
         .map_err(S3Error::internal_error)?;
-    let mut response = S3Response::new(Body::from(text));
+    Ok(text)
+}
+
+/// Returns a response with the root element that `write` produces.
+pub(crate) fn response(
+    write: impl FnOnce(&mut Serializer<&mut Vec<u8>>) -> SerResult,
+) -> S3Result<S3Response<Body>> {
+    let mut response = S3Response::new(Body::from(document(write)?));
     response
         .headers
         .insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
     Ok(response)
+}
+
+/// A response extension with the body that replaces the one from `s3s`.
+#[derive(Clone)]
+struct Document(Vec<u8>);
+
+/// Writes the document of `response` ahead of `s3s`, which fails on control characters although keys may have them.
+/// The caller must then clear the fields that can hold such text.
+pub(crate) fn keep_document<T: Serialize>(response: &mut S3Response<T>) -> S3Result<()> {
+    let text = document(|xml| response.output.serialize(xml))?;
+    response.extensions.insert(Document(text));
+    Ok(())
+}
+
+/// Gives a response the body from [`keep_document`].
+pub(crate) fn restore_document(response: &mut Response<Body>) {
+    if let Some(Document(text)) = response.extensions_mut().remove() {
+        *response.body_mut() = Body::from(text);
+    }
 }
 
 /// Writes control characters as references, as Amazon does. Parsers read a literal carriage return as a line feed.

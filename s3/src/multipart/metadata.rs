@@ -265,6 +265,24 @@ impl Uploaded {
     }
 }
 
+/// Refuses a checksum that `s3s` parses, but that no stored part has.
+pub(crate) fn reject_other_checksums(listed: &CompletedPart) -> S3Result<()> {
+    let others = [
+        &listed.checksum_md5,
+        &listed.checksum_sha512,
+        &listed.checksum_xxhash3,
+        &listed.checksum_xxhash64,
+        &listed.checksum_xxhash128,
+    ];
+    match others.into_iter().any(Option::is_some) {
+        true => Err(s3_error!(
+            MalformedXML,
+            "A part lists a checksum whose algorithm is not implemented"
+        )),
+        false => Ok(()),
+    }
+}
+
 /// Compares the listed checksum with the stored one. The ETag alone identifies a part that lacks either.
 fn check_part(listed: &CompletedPart, stored: &PartInfo) -> S3Result<()> {
     let Some(sum) = &stored.checksum else {

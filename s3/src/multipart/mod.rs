@@ -254,6 +254,7 @@ impl Gateway {
             .as_ref()
             .and_then(|upload| upload.parts.as_ref());
         let parts = listed.map_or(&[][..], Vec::as_slice).iter().map(|part| {
+            metadata::reject_other_checksums(part)?;
             let number = part_number(part.part_number.unwrap_or_default())?;
             let etag = part.e_tag.as_ref().map(|etag| etag.value().to_owned());
             Ok((number, etag.unwrap_or_default()))

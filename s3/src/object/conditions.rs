@@ -1,6 +1,5 @@
 //! Conditional requests: `If-Match` and related headers, with the precedence of RFC 9110.
 
-use http::{HeaderMap, HeaderName};
 use s3s::dto::{ETagCondition, Timestamp};
 use s3s::{S3ErrorCode, S3Result, s3_error};
 
@@ -71,17 +70,6 @@ impl ETags {
             Self::List(tags) => tags.iter().any(|tag| tag == etag),
         }
     }
-}
-
-/// Parses a condition header that is missing from the operation's input type in `s3s`.
-pub(crate) fn parse_header(
-    headers: &HeaderMap,
-    name: &HeaderName,
-) -> S3Result<Option<ETagCondition>> {
-    let value = headers.get(name).map(|value| value.as_bytes());
-    let value = value.filter(|value| !value.is_empty());
-    let parsed = value.map(ETagCondition::parse_http_header).transpose();
-    parsed.map_err(|error| s3_error!(error, InvalidRequest, "invalid header: {name}"))
 }
 
 /// Returns whole seconds since the epoch, the resolution of HTTP dates.

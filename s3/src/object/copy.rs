@@ -1,7 +1,6 @@
 //! CopyObject. The OM makes both keys refer to the same blocks where it can.
 
 use http::HeaderMap;
-use http::header::{IF_MATCH, IF_NONE_MATCH};
 use ozone_client::Objects;
 use ozone_client::objects::{CopyFrom, KeyName, S3Key};
 use ozone_client::proto::ObjectChecksum;
@@ -115,11 +114,8 @@ impl Gateway {
             .await?;
         let sse = Sse::of_write(&request.headers)?;
         let objects = sse.attach(objects);
-        // `s3s` does not parse preconditions on the destination.
-        let (if_absent, if_match) = conditions::for_write(
-            conditions::parse_header(&request.headers, &IF_MATCH)?.as_ref(),
-            conditions::parse_header(&request.headers, &IF_NONE_MATCH)?.as_ref(),
-        )?;
+        let (if_absent, if_match) =
+            conditions::for_write(input.if_match.as_ref(), input.if_none_match.as_ref())?;
         let input = &mut request.input;
         let directive = input.metadata_directive.as_ref();
         let replaced = is_replace(directive.map(MetadataDirective::as_str))?;

@@ -42,7 +42,7 @@ pub(super) fn response(
         ..with_checksum!(Checksum, Some(sum))
     });
     let class = storage_class::name(key.info.ec_replication_config.is_some());
-    // `s3s` would quote the ETag, which this operation does not.
+    // This operation does not quote the ETag.
     let mut response = xml::response(|out| {
         out.element_with_ns("GetObjectAttributesResponse", xml::NAMESPACE, |out| {
             let mut requested = ATTRIBUTES.into_iter().filter(|name| names.contains(name));

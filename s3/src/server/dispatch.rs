@@ -2,25 +2,22 @@
 
 use std::sync::Arc;
 
-use futures::StreamExt;
 use http::request::Parts;
-use http::{Method, Request, Response, StatusCode, Uri};
-use http_body_util::StreamBody;
-use hyper::body::Frame;
+use http::{Method, Request, Response, StatusCode};
 use ozone_common::gateway::RequestBody;
-use parking_lot::Mutex;
+use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::service::{S3Service, S3ServiceBuilder};
-use s3s::{Body, S3Error, S3ErrorCode, S3Result, s3_error};
+use s3s::{Body, S3Error, S3ErrorCode, S3Result, StdError, s3_error};
 
 use crate::auth::unsigned::{Admission, unsigned};
-use crate::auth::{region, signature};
+use crate::auth::{region, signature, version2};
 use crate::body::{detached, payload_hash, xml_copy, xml_digests};
 use crate::cors;
 use crate::form::{self, Form, Signer};
 use crate::gateway::Gateway;
 use crate::http::address::{self, Domains};
-use crate::http::chunks;
 use crate::http::uri::bucket_of;
+use crate::http::{chunks, xml};
 use crate::object::names::AnyBucketName;
 use crate::server::access_check::AccessCheck;
 use crate::server::observe::{Counted, Observer};
@@ -35,16 +32,39 @@ pub(super) struct Dispatcher {
     pub(super) domains: Domains,
 }
 
+/// A request extension with the names of the headers that come from the signed query.
+#[derive(Clone)]
+struct QueryHeaders(Vec<String>);
+
+/// Builds a service that accepts `query_headers` although the signature does not list them.
+fn service(gateway: &Gateway, domains: &Domains, query_headers: &[String]) -> S3Service {
+    let mut config = S3Config::default();
+    config.enable_sig_v2 = true;
+    // Version 2 does not sign `x-id`, so the holder of a URL could choose another operation.
+    config.operation_id_routing = false;
+    // A detached body looks empty, but its length is not 0.
+    config.normalize_content_length = false;
+    // Handlers bound what they read, and a first pass takes a whole upload through the custom route.
+    config.put_object_max_size = None;
+    config.custom_route_max_body_size = None;
+    // `preflight` has checked the client's own headers. An unsigned `x-amz-date` is derived from `Date`.
+    let exempt = ["x-amz-date", "x-amz-user-agent"].map(str::to_owned);
+    config.unsigned_amz_header_allowlist = [&exempt, query_headers].concat();
+
+    let mut builder = S3ServiceBuilder::new(gateway.clone());
+    builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
+    builder.set_auth(gateway.users.clone());
+    builder.set_access(AccessCheck(gateway.clone()));
+    builder.set_route(CustomRoute(gateway.clone()));
+    builder.set_host(domains.clone());
+    builder.set_validation(AnyBucketName);
+    builder.build()
+}
+
 impl Dispatcher {
     pub(super) fn new(gateway: Gateway, domains: Domains) -> Self {
-        let mut builder = S3ServiceBuilder::new(gateway.clone());
-        builder.set_auth(gateway.users.clone());
-        builder.set_access(AccessCheck(gateway.clone()));
-        builder.set_route(CustomRoute(gateway.clone()));
-        builder.set_host(domains.clone());
-        builder.set_validation(AnyBucketName);
         Self {
-            service: builder.build(),
+            service: service(&gateway, &domains, &[]),
             gateway,
             domains,
         }
@@ -94,43 +114,28 @@ impl Dispatcher {
             preflight::inspect(&request)?,
             signature::Signed::Named { .. }
         );
-        signature::copy_query_headers(&mut request)?;
+        let copied = signature::copy_query_headers(&mut request)?;
+        if is_v4 {
+            payload_hash::reject_base64(&request.headers)?;
+            if !copied.is_empty() {
+                request.extensions.insert(QueryHeaders(copied));
+            }
+        }
         signature::copy_date(&mut request.headers);
         raw_headers::join_metadata(&mut request.headers)?;
+        version2::normalize(&mut request, &self.gateway.users).await?;
         let body = chunks::bounded(&request.headers, body);
         let (body, document_hash) = payload_hash::watch(&request, body, is_v4);
         let body = xml_copy::watch(&mut request, body);
         let body = xml_digests::watch(&mut request, body);
         let body = detached::detach(&mut request, body, is_v4);
-        let response = match signature::v2_bucket_with_slash(&request) {
-            Some(other) => Box::pin(self.call_or_retry(request, body, other)).await,
-            None => self.call(request, body).await,
-        }?;
+        let response = self.call(request, body).await?;
         if let Some(hash) = document_hash
             && response.status() == StatusCode::INTERNAL_SERVER_ERROR
         {
             hash.check()?;
         }
         Ok(response)
-    }
-
-    /// Repeats a request with the URI `other` if its signature does not match. The body is still unread then.
-    async fn call_or_retry(
-        &self,
-        mut request: Parts,
-        body: Body,
-        other: Uri,
-    ) -> S3Result<Response<Body>> {
-        let shared = Arc::new(Mutex::new(body));
-        let response = self.call(request.clone(), lent(shared.clone())).await?;
-        let document = response.body().bytes().unwrap_or_default();
-        let is_mismatch = response.status() == StatusCode::FORBIDDEN
-            && String::from_utf8_lossy(&document).contains("<Code>SignatureDoesNotMatch<");
-        if !is_mismatch {
-            return Ok(response);
-        }
-        request.uri = other;
-        self.call(request, lent(shared)).await
     }
 
     /// Answers an unsigned request that matches no public operation with `AccessDenied`, whatever else is wrong with it.
@@ -160,8 +165,13 @@ impl Dispatcher {
     }
 
     async fn pass(&self, request: Request<Body>) -> S3Result<Response<Body>> {
-        let response = self.service.call(request).await;
-        response.map_err(|error| S3Error::with_source(S3ErrorCode::InternalError, error.into()))
+        // `s3s` takes only exact names, and those of metadata are arbitrary.
+        let own = request.extensions().get::<QueryHeaders>();
+        let own = own.map(|names| service(&self.gateway, &self.domains, &names.0));
+        let response = own.as_ref().unwrap_or(&self.service).call(request).await;
+        let mut response = response.map_err(|error| unwritten(error.into_std_error()))?;
+        xml::restore_document(&mut response);
+        Ok(response)
     }
 
     /// The OM hides missing names from anonymous callers, but the names of buckets are no secret in S3.
@@ -180,7 +190,11 @@ impl Dispatcher {
     }
 }
 
-fn lent(body: Arc<Mutex<Body>>) -> Body {
-    let data = futures::stream::poll_fn(move |context| body.lock().poll_next_unpin(context));
-    Body::http_body_unsync(StreamBody::new(data.map(|data| data.map(Frame::data))))
+/// Replaces an error that `s3s` could not write, such as one that quotes a parameter with a control character.
+fn unwritten(error: StdError) -> S3Error {
+    let message = error.downcast_ref::<S3Error>().and_then(S3Error::message);
+    match message.is_some_and(|it| it.contains("control character")) {
+        true => s3_error!(InvalidArgument, "An invalid value has a control character"),
+        false => S3Error::with_source(S3ErrorCode::InternalError, error),
+    }
 }

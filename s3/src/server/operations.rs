@@ -8,7 +8,7 @@ use crate::error::error_with_message;
 use crate::form::Signer;
 use crate::gateway::query_params::check_parameters;
 use crate::gateway::{Gateway, HandlerResult};
-use crate::http::address;
+use crate::http::{address, xml};
 use crate::server::raw_headers;
 
 /// Adds the path-style URI and the [`Signer`], which `s3s` does not know.
@@ -22,14 +22,21 @@ fn completed<T>(mut request: S3Request<T>) -> S3Request<T> {
 }
 
 /// Dispatches each operation to a method of [`Gateway`] and records its supported query parameters. The operations
-/// after `+` have no method, because [`super::route`] routes them.
+/// after `+` have no method, because [`super::route`] routes them. Braces list the fields of the output that may hold
+/// control characters: see [`xml::keep_document`].
 macro_rules! operations {
-    ($($name:ident($input:ty) -> $output:ty => $method:ident [$($parameter:literal)*];)*
+    ($($name:ident($input:ty) -> $output:ty => $method:ident [$($parameter:literal)*] $({$($text:ident)+})?;)*
      + $($other:literal [$($of_other:literal)*];)*) => {
         #[ozone_macros::boxed_async]
         impl S3 for Gateway {
             $(async fn $name(&self, request: S3Request<$input>) -> HandlerResult<$output> {
-                self.$method(completed(request)).await
+                let response = self.$method(completed(request)).await;
+                $(let response = response.and_then(|mut response| {
+                    xml::keep_document(&mut response)?;
+                    $(response.output.$text = Default::default();)+
+                    Ok(response)
+                });)?
+                response
             })*
         }
 
@@ -43,7 +50,7 @@ macro_rules! operations {
 
 operations! {
     list_buckets(ListBucketsInput) -> ListBucketsOutput => buckets_list
-        ["max-buckets" "continuation-token" "prefix"];
+        ["max-buckets" "continuation-token" "prefix"] {prefix continuation_token};
     create_bucket(CreateBucketInput) -> CreateBucketOutput => bucket_create [];
     head_bucket(HeadBucketInput) -> HeadBucketOutput => bucket_head [];
     delete_bucket(DeleteBucketInput) -> DeleteBucketOutput => bucket_delete [];
@@ -71,31 +78,35 @@ operations! {
         => public_block_delete ["publicAccessBlock"];
     put_bucket_policy(PutBucketPolicyInput) -> PutBucketPolicyOutput => policy_put ["policy"];
     delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput => policy_delete ["policy"];
-    get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput => cors_get ["cors"];
+    get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput => cors_get ["cors"] {cors_rules};
     put_bucket_cors(PutBucketCorsInput) -> PutBucketCorsOutput => cors_put ["cors"];
     delete_bucket_cors(DeleteBucketCorsInput) -> DeleteBucketCorsOutput => cors_delete ["cors"];
     get_bucket_notification_configuration(GetBucketNotificationConfigurationInput)
-        -> GetBucketNotificationConfigurationOutput => notification_get ["notification"];
+        -> GetBucketNotificationConfigurationOutput => notification_get ["notification"]
+        {lambda_function_configurations queue_configurations topic_configurations};
     put_bucket_notification_configuration(PutBucketNotificationConfigurationInput)
         -> PutBucketNotificationConfigurationOutput => notification_put ["notification"];
-    get_bucket_tagging(GetBucketTaggingInput) -> GetBucketTaggingOutput => bucket_tagging_get ["tagging"];
+    get_bucket_tagging(GetBucketTaggingInput) -> GetBucketTaggingOutput => bucket_tagging_get ["tagging"] {tag_set};
     put_bucket_tagging(PutBucketTaggingInput) -> PutBucketTaggingOutput => bucket_tagging_put ["tagging"];
     delete_bucket_tagging(DeleteBucketTaggingInput) -> DeleteBucketTaggingOutput => bucket_tagging_delete ["tagging"];
     list_objects(ListObjectsInput) -> ListObjectsOutput => objects_list
-        ["prefix" "delimiter" "marker" "max-keys" "encoding-type"];
+        ["prefix" "delimiter" "marker" "max-keys" "encoding-type"]
+        {contents common_prefixes prefix delimiter marker next_marker};
     list_objects_v2(ListObjectsV2Input) -> ListObjectsV2Output => objects_list_v2
-        ["list-type" "prefix" "delimiter" "start-after" "continuation-token" "max-keys" "encoding-type" "fetch-owner"];
+        ["list-type" "prefix" "delimiter" "start-after" "continuation-token" "max-keys" "encoding-type" "fetch-owner"]
+        {contents common_prefixes prefix delimiter start_after continuation_token};
     put_object(PutObjectInput) -> PutObjectOutput => object_put [];
     delete_object(DeleteObjectInput) -> DeleteObjectOutput => object_delete ["versionId"];
     copy_object(CopyObjectInput) -> CopyObjectOutput => object_copy [];
     put_object_tagging(PutObjectTaggingInput) -> PutObjectTaggingOutput => tagging_put ["tagging" "versionId"];
-    get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput => tagging_get ["tagging" "versionId"];
+    get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput => tagging_get ["tagging" "versionId"]
+        {tag_set};
     delete_object_tagging(DeleteObjectTaggingInput) -> DeleteObjectTaggingOutput => tagging_delete
         ["tagging" "versionId"];
     put_bucket_lifecycle_configuration(PutBucketLifecycleConfigurationInput) -> PutBucketLifecycleConfigurationOutput
         => lifecycle_put ["lifecycle"];
     get_bucket_lifecycle_configuration(GetBucketLifecycleConfigurationInput) -> GetBucketLifecycleConfigurationOutput
-        => lifecycle_get ["lifecycle"];
+        => lifecycle_get ["lifecycle"] {rules};
     delete_bucket_lifecycle(DeleteBucketLifecycleInput) -> DeleteBucketLifecycleOutput
         => lifecycle_delete ["lifecycle"];
     put_object_lock_configuration(PutObjectLockConfigurationInput) -> PutObjectLockConfigurationOutput
@@ -110,16 +121,19 @@ operations! {
         => legal_hold_put ["legal-hold" "versionId"];
     get_object_legal_hold(GetObjectLegalHoldInput) -> GetObjectLegalHoldOutput
         => legal_hold_get ["legal-hold" "versionId"];
-    create_multipart_upload(CreateMultipartUploadInput) -> CreateMultipartUploadOutput => multipart_create ["uploads"];
+    create_multipart_upload(CreateMultipartUploadInput) -> CreateMultipartUploadOutput => multipart_create ["uploads"]
+        {key};
     upload_part(UploadPartInput) -> UploadPartOutput => multipart_part ["partNumber" "uploadId"];
     upload_part_copy(UploadPartCopyInput) -> UploadPartCopyOutput => multipart_copy ["partNumber" "uploadId"];
     complete_multipart_upload(CompleteMultipartUploadInput) -> CompleteMultipartUploadOutput => multipart_complete
-        ["uploadId"];
+        ["uploadId"] {key};
     abort_multipart_upload(AbortMultipartUploadInput) -> AbortMultipartUploadOutput => multipart_abort ["uploadId"];
-    list_parts(ListPartsInput) -> ListPartsOutput => multipart_parts ["uploadId" "max-parts" "part-number-marker"];
+    list_parts(ListPartsInput) -> ListPartsOutput => multipart_parts ["uploadId" "max-parts" "part-number-marker"]
+        {key};
     list_multipart_uploads(ListMultipartUploadsInput) -> ListMultipartUploadsOutput => multipart_list
-        ["uploads" "prefix" "delimiter" "encoding-type" "key-marker" "upload-id-marker" "max-uploads"];
-    delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput => objects_delete ["delete"];
+        ["uploads" "prefix" "delimiter" "encoding-type" "key-marker" "upload-id-marker" "max-uploads"]
+        {uploads common_prefixes prefix delimiter key_marker next_key_marker upload_id_marker next_upload_id_marker};
+    delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput => objects_delete ["delete"] {deleted errors};
     + "GetObjectInput"
         ["versionId" "partNumber" "response-content-type" "response-content-language" "response-expires"
          "response-cache-control" "response-content-disposition" "response-content-encoding"];

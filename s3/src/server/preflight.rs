@@ -1,7 +1,7 @@
 //! Checks a request's URI and headers before its signature is verified and its body is read.
 //!
-//! `s3s` verifies only the parts that the client chose to sign. This module allows at most one signature
-//! ([`crate::auth::signature`]), which must cover the `x-amz-*` headers.
+//! `s3s` verifies the first signature that it finds, and does not demand a signed `Host`. This module allows at most one
+//! signature ([`crate::auth::signature`]), which must cover the `x-amz-*` headers.
 
 use http::request::Parts;
 use s3s::{S3ErrorCode, S3Result, s3_error};

@@ -1,15 +1,14 @@
-//! Writes with stored headers that `s3s` cannot parse: `Expires: 0`, a file name in UTF-8, or two lines of `Content-Encoding`.
+//! Writes with stored headers that `s3s` cannot parse: a file name in UTF-8, or two lines of `Content-Encoding`.
 //!
 //! The signature covers these headers, so such a request passes `s3s` twice. The first pass verifies the signature, and ends
 //! in the custom route. The second parses the request without the signature and the headers. The handler sees both again.
 
 use std::sync::Arc;
 
-use http::header::{AUTHORIZATION, EXPIRES};
+use http::header::AUTHORIZATION;
 use http::request::Parts;
 use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Uri};
 use parking_lot::Mutex;
-use s3s::dto::{Timestamp, TimestampFormat};
 use s3s::{Body, S3Error, S3Request, S3Response, S3Result, TrailingHeaders};
 
 use crate::auth::signature;
@@ -113,12 +112,9 @@ fn has_raw(headers: &HeaderMap) -> bool {
         let mut lines = headers.get_all(name).iter();
         lines.next().is_some_and(|it| it.to_str().is_err()) || lines.next().is_some()
     };
-    let expires = headers.get(EXPIRES).and_then(|it| it.to_str().ok());
-    let is_no_date = |text: &str| Timestamp::parse(TimestampFormat::HttpDate, text).is_err();
     // No signature covers a line that is not UTF-8, so `s3s` must refuse it.
     let mut lines = NAMES.into_iter().flat_map(|name| headers.get_all(name));
-    (NAMES.into_iter().any(is_raw) || expires.is_some_and(is_no_date))
-        && lines.all(|it| std::str::from_utf8(it.as_bytes()).is_ok())
+    NAMES.into_iter().any(is_raw) && lines.all(|it| std::str::from_utf8(it.as_bytes()).is_ok())
 }
 
 fn without_signature(uri: &Uri) -> S3Result<Uri> {

@@ -1,14 +1,16 @@
 //! Routes the requests that `s3s` does not parse.
 
 use http::{Extensions, HeaderMap, Method, Uri};
+use s3s::path::parse_path_style_with_validation;
 use s3s::route::S3Route;
 use s3s::{Body, S3Request, S3Response, S3Result};
 
 use crate::auth::unsigned::unsigned;
 use crate::bucket::{listen, versions};
 use crate::gateway::Gateway;
-use crate::http::uri::{bucket_and_key, has_parameter, is_sts, parameters};
+use crate::http::uri::{bucket_and_key, decode, has_parameter, is_sts, parameters};
 use crate::http::{address, allowed_headers};
+use crate::object::names::AnyBucketName;
 use crate::server::access_check::admit;
 use crate::server::charge::Charge;
 use crate::server::observe::Observer;
@@ -59,6 +61,10 @@ impl S3Route for CustomRoute {
         extensions: &mut Extensions,
     ) -> bool {
         let uri = &address::path_style(uri, extensions);
+        // `s3s` refuses an invalid path only outside the custom route.
+        if parse_path_style_with_validation(&decode(uri.path()), &AnyBucketName).is_err() {
+            return false;
+        }
         if FirstPass::is_in(extensions)
             || unconfigured::is_match(method, uri)
             || encryption::is_match(method, uri)

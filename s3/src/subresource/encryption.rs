@@ -1,4 +1,4 @@
-//! The default encryption of a bucket. GET and PUT have a custom route, because `s3s` lacks `BlockedEncryptionTypes`.
+//! The default encryption of a bucket. GET and PUT have a custom route, because `s3s` skips unknown elements.
 
 use http::{Method, StatusCode, Uri};
 use ozone_client::wire::encryption::KeyKind;
