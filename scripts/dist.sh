@@ -62,7 +62,8 @@ tarball() {
 libraries() {
   install -d "$work/debian"
   printf 'Source: ozone\n\nPackage: ozone\nArchitecture: any\n' >"$work/debian/control"
-  (cd "$work" && dpkg-shlibdeps -O "$1" | sed -n 's/^shlibs:Depends=//p')
+  # Debian's libraries come first: a newer compiler brings its own libstdc++, which is in no package.
+  (cd "$work" && dpkg-shlibdeps "-l/usr/lib/$(dpkg-architecture -qDEB_HOST_MULTIARCH)" -O "$1" | sed -n 's/^shlibs:Depends=//p')
 }
 
 # The time of the commit is part of the version, so that apt installs a newer build as an upgrade.
