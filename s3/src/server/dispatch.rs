@@ -44,7 +44,7 @@ fn service(gateway: &Gateway, domains: &Domains, query_headers: &[String]) -> S3
     config.operation_id_routing = false;
     // A detached body looks empty, but its length is not 0.
     config.normalize_content_length = false;
-    // Handlers bound what they read, and a first pass takes a whole upload through the custom route.
+    // Handlers bound their bodies, and a first pass takes a whole upload through the custom route.
     config.put_object_max_size = None;
     config.custom_route_max_body_size = None;
     // `preflight` has checked the client's own headers. An unsigned `x-amz-date` is derived from `Date`.

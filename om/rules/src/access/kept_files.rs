@@ -104,8 +104,8 @@ impl Principal {
         row: &InodeRow,
         rows: &impl Rows,
     ) -> Result<()> {
-        // An owner has every right of an ACL, and policies bind owners too. A stranger who takes the path of a
-        // directory must not prevent the owner's purge.
+        // An owner has every right of an ACL, and policies bind owners too. A stranger's directory at the
+        // former path must not prevent the owner's purge.
         let ancestries = match row.is_owned_by(&self.identity) {
             true => vec![name.directories.unwrap_or_default().to_vec()],
             false => name.ancestries(rows)?,
