@@ -262,7 +262,8 @@ for line in [
     "fs -chmod 600 {p}",
     "fs -setfacl -m other::--- {p}",
     "fs -setfattr -n user.colour -v red {p}; fs -getfattr -d {p}",
-    "fs -setrep 3 {p}",
+    # A stripe of RS 3-2 counts as five copies.
+    "fs -setrep 5 {p}" if "ERASURE_CODED" in os.environ else "fs -setrep 3 {p}",
     "fs -touch {p}",
     "fs -appendToFile {local} {p}",
     "fs -cp -f {p} {p}",
