@@ -5,7 +5,7 @@ mod callgrind;
 mod meter;
 
 use std::collections::BTreeMap;
-use std::fs::File;
+use std::fs::{self, File};
 use std::path::Path;
 use std::time::Duration;
 
@@ -157,7 +157,10 @@ impl Pass<'_> {
         let file = File::create(&path).map_err(io_error("create", &path))?;
         self.count_warm(name, |count| {
             files::append_durably(&file, &path, bytes, count)
-        })
+        })?;
+        // The OM would pack its inline data 20 seconds later, which on a slow machine is during another operation's count.
+        drop(file);
+        fs::remove_file(&path).map_err(io_error("remove", &path))
     }
 
     fn objects(
