@@ -45,7 +45,7 @@ use crate::fuse::narrow_positions::NarrowPositions;
 use crate::fuse::reply::{done, xattr};
 use crate::host::processes::is_32_bit;
 use crate::profile::recording::{Profiler, note_bytes};
-use crate::vfs::arguments::{Changes, FileRange, Name, NewNode};
+use crate::vfs::arguments::{Changes, FileRange, Name, NewNode, Seek};
 use crate::vfs::epoch::CurrentVfs;
 use crate::wire::{InodeKind, XAttr};
 
@@ -656,8 +656,8 @@ impl Filesystem for Fuse {
         reply: ReplyLseek,
     ) {
         let whence = match whence {
-            Whence::Data => nix::libc::SEEK_DATA,
-            Whence::Hole => nix::libc::SEEK_HOLE,
+            Whence::Data => Seek::Data,
+            Whence::Hole => Seek::Hole,
         };
         let vfs = self.vfs.get();
         let work = async move { vfs.seek(fh.0, offset, whence).await };

@@ -136,3 +136,10 @@ pub(super) fn leads_to_snapshots(parent: &Inode, name: &[u8]) -> bool {
         |dir: DirRef| dir.bucket_id != 0 && dir.parent_id == dir.bucket_id && dir.snapshot == 0;
     name == SNAPSHOTS.as_bytes() && parent.is_directory() && is_bucket_root(parent.children())
 }
+
+/// The target of an lseek. The kernel serves the other values of `whence` itself.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Seek {
+    Data,
+    Hole,
+}

@@ -1,10 +1,10 @@
 //! lseek for data and holes.
 
 use nix::errno::Errno;
-use nix::libc;
 use ozone_client::data::Run;
 
 use crate::errno::Result;
+use crate::vfs::arguments::Seek;
 
 /// A shorter gap before an extent counts as data, so that `cp` does not copy a fragmented file in tiny pieces.
 const MIN_HOLE: u64 = 4096;
@@ -13,7 +13,7 @@ const MIN_HOLE: u64 = 4096;
 pub(super) async fn seek<F>(
     size: u64,
     offset: u64,
-    whence: i32,
+    whence: Seek,
     run_at: impl Fn(u64) -> F,
 ) -> Result<u64>
 where
@@ -22,11 +22,7 @@ where
     if offset >= size {
         return Err(Errno::ENXIO.into());
     }
-    let data = match whence {
-        libc::SEEK_DATA => true,
-        libc::SEEK_HOLE => false,
-        _ => return Err(Errno::EINVAL.into()),
-    };
+    let data = whence == Seek::Data;
     // No extent lies between the two.
     let (mut gap, mut at) = (offset, offset);
     while at < size
@@ -50,12 +46,11 @@ where
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
-    use nix::libc::{SEEK_DATA, SEEK_HOLE};
 
     use super::*;
 
     /// Seeks in a file of 50,000 bytes, whose holes come in runs of at most 3,000 bytes.
-    fn find(extents: &[(u64, u64)], offset: u64, whence: i32) -> Option<u64> {
+    fn find(extents: &[(u64, u64)], offset: u64, whence: Seek) -> Option<u64> {
         let run_at = |at: u64| {
             let next = extents.iter().find(|(_, end)| *end > at);
             let (start, end) = next.copied().unwrap_or((50_000, 50_000));
@@ -70,25 +65,25 @@ mod tests {
     #[test]
     fn holes_lie_between_extents_that_do_not_touch() {
         let map = [(0, 10_000), (10_000, 20_000), (30_000, 40_000)];
-        assert_eq!(find(&map, 5_000, SEEK_HOLE), Some(20_000));
-        assert_eq!(find(&map, 25_000, SEEK_HOLE), Some(25_000));
-        assert_eq!(find(&map, 35_000, SEEK_HOLE), Some(40_000));
-        assert_eq!(find(&[(0, 50_000)], 0, SEEK_HOLE), Some(50_000));
+        assert_eq!(find(&map, 5_000, Seek::Hole), Some(20_000));
+        assert_eq!(find(&map, 25_000, Seek::Hole), Some(25_000));
+        assert_eq!(find(&map, 35_000, Seek::Hole), Some(40_000));
+        assert_eq!(find(&[(0, 50_000)], 0, Seek::Hole), Some(50_000));
     }
 
     #[test]
     fn data_begins_where_an_extent_does() {
         let map = [(10_000, 20_000), (30_000, 40_000)];
-        assert_eq!(find(&map, 0, SEEK_DATA), Some(10_000));
-        assert_eq!(find(&map, 15_000, SEEK_DATA), Some(15_000));
-        assert_eq!(find(&map, 20_000, SEEK_DATA), Some(30_000));
-        assert_eq!(find(&map, 40_000, SEEK_DATA), None);
+        assert_eq!(find(&map, 0, Seek::Data), Some(10_000));
+        assert_eq!(find(&map, 15_000, Seek::Data), Some(15_000));
+        assert_eq!(find(&map, 20_000, Seek::Data), Some(30_000));
+        assert_eq!(find(&map, 40_000, Seek::Data), None);
     }
 
     #[test]
     fn a_gap_of_less_than_a_page_is_data() {
         let map = [(10, 20), (30, 40)];
-        assert_eq!(find(&map, 0, SEEK_DATA), Some(0));
-        assert_eq!(find(&map, 0, SEEK_HOLE), Some(40));
+        assert_eq!(find(&map, 0, Seek::Data), Some(0));
+        assert_eq!(find(&map, 0, Seek::Hole), Some(40));
     }
 }

@@ -29,7 +29,7 @@ use crate::write_back::approvals::checked_name;
 use crate::kernel::entries::LookupReply;
 use crate::vfs::Vfs;
 use crate::vfs::arguments::{
-    Changes, FileRange, Name, NewNode, Target, check_name, leads_to_snapshots,
+    Changes, FileRange, Name, NewNode, Seek, Target, check_name, leads_to_snapshots,
 };
 use crate::vfs::listing::Sink;
 use crate::vfs::live::LiveTree;
@@ -597,7 +597,7 @@ impl Vfs {
     }
 
     /// Returns the offset for lseek(2) with SEEK_DATA or SEEK_HOLE.
-    pub(crate) async fn seek(&self, handle: u64, offset: u64, whence: i32) -> Result<u64> {
+    pub(crate) async fn seek(&self, handle: u64, offset: u64, whence: Seek) -> Result<u64> {
         let kind = TreeKind::of_handle(handle);
         route!(self, kind, |tree| tree.seek(handle, offset, whence).await)
     }

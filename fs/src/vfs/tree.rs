@@ -11,7 +11,7 @@ use crate::cache::write_buffer::request::Write;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::entries::LookupReply;
-use crate::vfs::arguments::{Changes, FileRange, NewNode, Target};
+use crate::vfs::arguments::{Changes, FileRange, NewNode, Seek, Target};
 use crate::vfs::listing::Sink;
 use crate::vfs::resource::Resource;
 use crate::wire::{DirRef, InodeRef, XAttr};
@@ -49,7 +49,7 @@ pub(super) trait Tree {
 
     async fn read(&self, handle: u64, offset: u64, len: usize) -> Result<Bytes>;
 
-    async fn seek(&self, handle: u64, offset: u64, whence: i32) -> Result<u64>;
+    async fn seek(&self, handle: u64, offset: u64, whence: Seek) -> Result<u64>;
 
     /// Returns the location at which the OM has, or is about to get from the write-back queue, all content of the file.
     async fn copy_source(&self, handle: u64) -> Result<InodeRef>;

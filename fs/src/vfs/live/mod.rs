@@ -32,7 +32,7 @@ use crate::data::publish::Publisher;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::kernel::entries::LookupReply;
-use crate::vfs::arguments::{Changes, FileRange, NewNode, Target};
+use crate::vfs::arguments::{Changes, FileRange, NewNode, Seek, Target};
 use crate::vfs::listing::Sink;
 use crate::vfs::live::attributes::Attributes;
 use crate::vfs::live::create::Creator;
@@ -195,7 +195,7 @@ impl Tree for LiveTree {
         self.io.read(handle, offset, len).await
     }
 
-    async fn seek(&self, handle: u64, offset: u64, whence: i32) -> Result<u64> {
+    async fn seek(&self, handle: u64, offset: u64, whence: Seek) -> Result<u64> {
         self.io.seek(handle, offset, whence).await
     }
 

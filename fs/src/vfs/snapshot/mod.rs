@@ -33,7 +33,7 @@ use crate::kernel::entries::LookupReply;
 use crate::session::callers::Callers;
 use crate::session::sessions::Sessions;
 use crate::settings::Settings;
-use crate::vfs::arguments::NewNode;
+use crate::vfs::arguments::{NewNode, Seek};
 use crate::vfs::holes;
 use crate::vfs::listing::{DirEntry, Sink, emit_dots};
 use crate::vfs::live::attributes::xattr;
@@ -332,7 +332,7 @@ impl Tree for SnapshotTree {
         }
     }
 
-    async fn seek(&self, handle: u64, offset: u64, whence: i32) -> Result<u64> {
+    async fn seek(&self, handle: u64, offset: u64, whence: Seek) -> Result<u64> {
         let handle = self.snapshots.handle(handle)?;
         let reader = self.reader(&handle);
         let run_at = |at| async move { Ok(reader.run_at(at).await?) };

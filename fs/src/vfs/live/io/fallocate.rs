@@ -6,7 +6,7 @@ use ozone_macros::boxed_async;
 
 use crate::errno::Result;
 use crate::host::caller::Caller;
-use crate::vfs::arguments::FileRange;
+use crate::vfs::arguments::{FileRange, Seek};
 use crate::vfs::holes;
 use crate::vfs::live::io::FileIo;
 use crate::wire::{ByteRange, CommitRequest};
@@ -85,7 +85,7 @@ impl FileIo {
     }
 
     /// lseek(2) with SEEK_DATA or SEEK_HOLE.
-    pub(crate) async fn seek(&self, handle: u64, offset: u64, whence: i32) -> Result<u64> {
+    pub(crate) async fn seek(&self, handle: u64, offset: u64, whence: Seek) -> Result<u64> {
         let file = self.handles.usable_file(handle)?;
         self.flusher.write_out(&file.inode).await;
         file.report_failure()?;
