@@ -5,14 +5,16 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::preload;
+
 const LIBRARY: &str = "clock.so";
 
 /// Compiles the library into the directory of a cluster.
 pub fn build_library(dir: &Path) {
-    fs::write(dir.join("clock.c"), include_str!("clock.c")).unwrap();
-    let mut compiler = Command::new("cc");
-    compiler.args(["-std=gnu23", "-shared", "-fPIC", "-o", LIBRARY, "clock.c"]);
-    assert!(compiler.current_dir(dir).status().unwrap().success());
+    let source = dir.join("clock.c");
+    fs::write(&source, include_str!("clock.c")).unwrap();
+    let mut compiler = preload::compiler(&source, &dir.join(LIBRARY));
+    assert!(compiler.status().unwrap().success());
 }
 
 /// The file with the offset of one process.

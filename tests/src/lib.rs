@@ -35,6 +35,7 @@ pub mod pages;
 pub mod panics;
 pub mod ports;
 pub mod power;
+pub mod preload;
 pub mod refused;
 pub mod s3;
 pub mod schedule;

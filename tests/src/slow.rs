@@ -5,7 +5,6 @@ use std::io::{Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -14,6 +13,7 @@ use nix::libc;
 use nix::sched::{CloneFlags, unshare};
 
 use crate::network::{Return, current_namespace, ip};
+use crate::preload;
 
 /// Delays the fsyncs of some processes, by a preloaded library (`slow.c`). They are fast at first.
 pub struct SlowDisks {
@@ -28,10 +28,7 @@ impl SlowDisks {
             ["c", "so", "ms"].map(|ending| dir.join(format!("{name}.{ending}")));
         fs::write(&source, include_str!("slow.c")).unwrap();
         fs::write(&setting, [0; 2]).unwrap();
-        let mut compiler = Command::new("cc");
-        compiler
-            .args(["-std=gnu23", "-shared", "-fPIC", "-o"])
-            .args([&library, &source]);
+        let mut compiler = preload::compiler(&source, &library);
         assert!(compiler.status().unwrap().success());
         Self { library, setting }
     }

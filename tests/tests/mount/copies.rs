@@ -282,12 +282,9 @@ fn copied_ranges_show_at_once_in_the_caches_of_two_mounts() {
     let there = second.path().join("vol/bucket");
     let seed = content::rng().random::<u32>().to_string();
     let steps = content::number("COPY_STEPS", 50).to_string();
-    let (script, there) = (include_str!("copy_ranges.py"), there.to_str().unwrap());
-    run(
-        &bucket,
-        "python3",
-        &["-c", script, ".", there, &seed, &steps],
-    );
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/mount/copy_ranges.py");
+    let there = there.to_str().unwrap();
+    run(&bucket, "python3", &[script, ".", there, &seed, &steps]);
     assert!(cluster.om_requests("CopyRange") > 0);
 }
 

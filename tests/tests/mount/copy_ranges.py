@@ -1,20 +1,13 @@
 """Random copy_file_range calls among three open files, compared with a model through two mounts."""
-import ctypes, mmap, os, random, sys
+import mmap, os, random, sys
+
+from system_calls import copy_file_range
 
 here, there, seed, steps = sys.argv[1], sys.argv[2], int(sys.argv[3]), int(sys.argv[4])
 MIB = 1 << 20
 rng = random.Random(seed)
 model = {name: bytearray() for name in "abc"}
 own = {name: os.open(f"{here}/{name}", os.O_RDWR | os.O_CREAT) for name in model}
-# Some builds of Python lack os.copy_file_range.
-libc = ctypes.CDLL(None, use_errno=True)
-
-
-def copy_file_range(source, target, length, start, at):
-    start, at = (ctypes.byref(ctypes.c_int64(it)) for it in (start, at))
-    count = libc.copy_file_range(source, start, target, at, ctypes.c_size_t(length), 0)
-    assert count >= 0, os.strerror(ctypes.get_errno())
-    return count
 
 
 def store(name, offset, data):

@@ -6,6 +6,8 @@ import os
 import subprocess
 import sys
 
+from system_calls import copy_file_range, libc
+
 AT_FDCWD, AT_SYMLINK_FOLLOW = -100, 0x400
 
 
@@ -42,11 +44,9 @@ def link_unnamed(fd):
 
 
 def copy(source, target):
-    """Some builds of Python lack os.copy_file_range."""
-    assert libc.copy_file_range(source, None, target, None, ctypes.c_size_t(3 << 20), 0) > 0
+    assert copy_file_range(source, target, 3 << 20) > 0
 
 
-libc = ctypes.CDLL(None)
 os.close(os.open("old-unchanged", os.O_RDWR))
 change("small", lambda fd: os.write(fd, b"text"))
 change("large", lambda fd: os.write(fd, bytes(3 << 20)))

@@ -82,11 +82,8 @@ fn each_way_to_change_a_file_is_announced_once_after_its_close() {
             expected.push(format!("old-{name} 3"));
         }
         let _still_open = write_and_sync(dir.join("open"));
-        let finished = run(
-            &dir,
-            "python3",
-            &["-c", include_str!("finished.py"), layout],
-        );
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/mount/finished.py");
+        let finished = run(&dir, "python3", &[script, layout]);
         expected.extend(finished.lines().map(str::to_owned));
         await_writes(&cluster, layout, &["size"], &expected);
         // A surplus entry would precede this one.

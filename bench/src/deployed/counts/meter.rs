@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use nix::libc::{CLOCK_MONOTONIC, CLOCK_REALTIME};
+use ozone_tests::preload;
 use ozone_tests::wait::wait_for;
 use procfs::process::Process;
 
@@ -67,17 +68,9 @@ impl Meter {
             }
         };
         write(&source, code)?;
-        let mut compiler = Command::new("cc");
-        compiler.args([
-            "-std=gnu23",
-            "-O2",
-            "-fno-builtin",
-            "-U_FORTIFY_SOURCE",
-            "-shared",
-            "-fPIC",
-        ]);
-        compiler.arg(format!("-DDIR=\"{home}\"")).arg(source);
-        output(compiler.args(["-ldl", "-o"]).arg(dir.join("preload.so")))?;
+        let mut compiler = preload::compiler(&source, &dir.join("preload.so"));
+        compiler.args(["-O2", "-fno-builtin", "-U_FORTIFY_SOURCE", "-ldl"]);
+        output(compiler.arg(format!("-DDIR=\"{home}\"")))?;
         let ozone = std::path::absolute(ozone).map_err(io_error("find", ozone))?;
         let ozone = ozone.display();
         let script = format!(

@@ -10,7 +10,10 @@ use ozone_tests::{Cluster, ClusterOptions};
 
 use super::{buckets, mount, sh};
 
-const CALLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/mount/past/calls.py");
+const CALLS: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/tests/mount/read_only_calls.py"
+);
 
 #[test]
 fn read_only_calls_have_the_same_results_in_a_snapshot() {

@@ -1,4 +1,4 @@
-"""Usage: calls.py LIVE SNAPSHOT same|other SCRATCH
+"""Usage: read_only_calls.py LIVE SNAPSHOT same|other SCRATCH
 
 Compares the results of all read-only system calls in two trees. The third argument is about their inode numbers.
 Copies go to the file SCRATCH."""
@@ -13,8 +13,9 @@ import stat
 import struct
 import sys
 
+from system_calls import checked, copy_file_range, libc
+
 live, snapshot, numbers, scratch = sys.argv[1:]
-libc = ctypes.CDLL(None, use_errno=True)
 FS_IOC_GETFLAGS, FS_IOC_FIEMAP, FIONREAD = 0x80086601, 0xC020660B, 0x541B
 AT_FDCWD, AT_SYMLINK_NOFOLLOW, STATX_ALL = -100, 0x100, 0xFFF
 LENGTH = 2 << 20
@@ -38,18 +39,6 @@ def statx(path):
     return struct.unpack_from("IIQIIIH2x8xQQQ16xqI4xqI4xqI4xII", result)
 
 
-def checked(result):
-    """For calls that some builds of Python lack."""
-    if result < 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    return result
-
-
-def copy_file_range(source, target, offset):
-    offset = ctypes.byref(ctypes.c_int64(offset))
-    return checked(libc.copy_file_range(source, offset, target, None, ctypes.c_size_t(LENGTH), 0))
-
-
 def copied(file, copy):
     with open(file, "w+b") as target:
         offset = 0
@@ -71,7 +60,7 @@ def of_file(path):
             yield "lseek", [attempt(os.lseek, fd, at, whence) for at in (0, 150_000, 300_000, LENGTH)]
         # The kernel refuses this call between mounts.
         if numbers == "other":
-            yield "copy_file_range", copied(scratch, lambda to, at: copy_file_range(fd, to, at))
+            yield "copy_file_range", copied(scratch, lambda to, at: copy_file_range(fd, to, LENGTH, at))
         yield "sendfile", copied(checked(libc.memfd_create(b"copy", 0)), lambda to, at: os.sendfile(to, fd, at, LENGTH))
         yield "fadvise", attempt(os.posix_fadvise, fd, 0, 0, os.POSIX_FADV_DONTNEED)
         yield "fsync", attempt(os.fsync, fd), attempt(os.fdatasync, fd)
