@@ -75,7 +75,8 @@ impl DeletedFilter {
         entries.retain(|it| has_new_path || !it.is_back);
         let all = entries.len();
         let id_if_chosen = |it: &DeletedEntry| (it.deleted_ms >= start_ms).then_some(it.id);
-        let ids = HashMap::from_iter(entries.iter().map(|it| (it.path.clone(), id_if_chosen(it))));
+        let files = entries.iter().filter(|it| !it.is_directory);
+        let ids = HashMap::from_iter(files.map(|it| (it.path.clone(), id_if_chosen(it))));
         entries.retain(|it| it.deleted_ms >= start_ms);
         entries.retain(|it| is_at(it, path) || !is_spent_log(it, &ids));
         UndeleteChoice {
@@ -100,7 +101,7 @@ fn database_of(entry: &DeletedEntry) -> Option<&[u8]> {
 }
 
 /// Whether SQLite itself has removed the file. It commits by that, and would undo the commit if the file came back.
-/// `ids` has the listed paths, and the ids of the chosen ones. Two deletions can have one time, but their ids are in order.
+/// `ids` has the listed files, and the ids of the chosen ones. Two deletions can have one time, but their ids are in order.
 fn is_spent_log(entry: &DeletedEntry, ids: &HashMap<Bytes, Option<u64>>) -> bool {
     match database_of(entry).and_then(|it| ids.get(it)) {
         // The last log of a closed database repeats only pages that it has.
@@ -216,7 +217,7 @@ impl Objects {
             .flatten()
         {
             let found = self.key_info(KeyName { key, ..name }).await;
-            if !found.is_err_and(|it| it.is_not_found()) {
+            if found.map_or_else(|it| !it.is_not_found(), |it| it.is_file()) {
                 return true;
             }
         }
@@ -346,6 +347,7 @@ mod tests {
             ("b.db-journal", 12, ""),
             ("c.db", 14, ""),
             ("c.db-wal", 13, ""),
+            ("travel", 16, "d"),
             ("travel-journal", 15, ""),
         ]);
         let all = DeletedFilter::default();
@@ -354,7 +356,7 @@ mod tests {
         assert_eq!(ids(named), (vec![9], 0));
         assert_eq!(
             ids(all.choose("", entries, false)),
-            (vec![10, 11, 12, 14, 13, 15], 1)
+            (vec![10, 11, 12, 14, 13, 16, 15], 1)
         );
     }
 

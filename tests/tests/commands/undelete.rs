@@ -194,7 +194,7 @@ fn a_directory_comes_back_with_its_quota_and_errors_name_their_remedies() {
 #[test]
 fn a_tree_gets_no_log_of_a_database_that_exists() {
     let (cluster, dir) = start("fso");
-    fs::create_dir(dir.join("d")).unwrap();
+    fs::create_dir_all(dir.join("d/travel")).unwrap();
     for name in ["d/a.db", "d/a.db-journal", "d/travel-journal"] {
         write_durably(&dir.join(name), b"old").unwrap();
         fs::remove_file(dir.join(name)).unwrap();
