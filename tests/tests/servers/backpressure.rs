@@ -87,6 +87,7 @@ fn kept_files_give_way_before_the_disks_refuse_a_write() {
     let info = it.cluster.ozone(&["sh", "bucket", "info", "vol/bucket"]);
     let info: serde_json::Value = serde_json::from_slice(&info.stdout).unwrap();
     assert!(info["undelete"]["keptFiles"].as_u64() > Some(1), "{info}");
+    it.cluster.doctor().finds("kept_files", &["nearly full"]);
 }
 
 #[test]

@@ -127,6 +127,34 @@ fn an_externally_filled_disk_stops_writes_without_data_loss() {
 }
 
 #[test]
+fn small_kept_files_give_way_to_a_full_disk_of_the_om() {
+    let disk = PowerDisk::sized(DISK);
+    let mut cluster = Cluster::start(on_disk(&disk));
+    let bucket = cluster.bucket("vol", "bucket");
+    cluster.sh("bucket update --undelete 1d vol/bucket");
+    let kept = || {
+        let info = cluster.sh("bucket info vol/bucket");
+        let info: serde_json::Value = serde_json::from_str(&info).unwrap();
+        info["undelete"]["keptFiles"].as_u64().unwrap_or(0)
+    };
+    // Empty files take no space on a datanode.
+    for name in ["older", "newer"] {
+        write_durably(&bucket.join(name), b"").unwrap();
+        fs::remove_file(bucket.join(name)).unwrap();
+    }
+    wait_for(RECOVERY_TIMEOUT, || {
+        (kept() == 2).then_some(()).ok_or("not kept".to_owned())
+    });
+    disk.take(DISK);
+    wait_for(RECOVERY_TIMEOUT, || {
+        let _ = write_durably(&bucket.join("live"), b"");
+        (kept() < 2).then_some(()).ok_or("all are kept".to_owned())
+    });
+    disk.free();
+    cluster.stop();
+}
+
+#[test]
 fn a_cluster_starts_on_a_nearly_full_disk_and_deletes_free_space() {
     let disk = PowerDisk::sized(DISK);
     let mut cluster = Cluster::start(on_disk(&disk));
