@@ -68,7 +68,7 @@ impl HistoryArgs {
         let name = address.parts();
         if name.volume.is_empty() || name.bucket.is_empty() {
             return Err(CliError::Address(
-                "each bucket has its own history: give /VOLUME/BUCKET, or a path in it",
+                "each bucket has its own history: give /VOLUME/BUCKET or a path in it, or ./NAME in a mount",
             ));
         }
         let (since_ms, first) = match self.since {

@@ -58,7 +58,7 @@ impl UndeleteArgs {
         let name = address.parts();
         if name.volume.is_empty() || name.bucket.is_empty() {
             return Err(CliError::Address(
-                "each bucket keeps its own deleted files: give /VOLUME/BUCKET, or a path in it",
+                "each bucket keeps its own deleted files: give /VOLUME/BUCKET or a path in it, or ./NAME in a mount",
             ));
         }
         let to = self.new_key(shell, &address).await?;
@@ -97,7 +97,7 @@ impl UndeleteArgs {
         let (old, new) = (from.parts(), address.parts());
         if (old.volume, old.bucket) != (new.volume, new.bucket) || new.key.is_empty() {
             return Err(CliError::Argument(format!(
-                "a deleted file stays in its bucket: give --to a path such as /{}/{}/NAME",
+                "a deleted file stays in its bucket: give --to a path such as /{}/{}/NAME, or ./NAME in a mount",
                 old.volume, old.bucket
             )));
         }
