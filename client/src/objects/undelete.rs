@@ -21,6 +21,8 @@ const BATCH: usize = 250;
 const PENDING_POLL: Duration = Duration::from_millis(100);
 /// A longer pause between two removals separates two deletions.
 const PAUSE_MS: i64 = 60_000;
+/// The parallel deletions of two neighbouring keys are at most this far apart.
+const SWAP_MS: i64 = 1000;
 
 /// Narrows the kept entries of a path down.
 #[derive(Debug, Clone, Copy, Default)]
@@ -68,17 +70,17 @@ impl DeletedFilter {
         has_new_path: bool,
     ) -> UndeleteChoice {
         self.apply(path, &mut entries);
+        let rewrites = rewrites(&entries);
         entries.dedup_by(|older, newer| older.path == newer.path);
         entries.retain(|it| !it.is_replaced || has_new_path || is_at(it, path));
         // A directory that is back still marks its deletion as the latest, so a repeated undelete adds nothing.
         let start_ms = self.since_ms.unwrap_or_else(|| start_of_latest(&entries));
         entries.retain(|it| has_new_path || !it.is_back);
         let all = entries.len();
-        let id_if_chosen = |it: &DeletedEntry| (it.deleted_ms >= start_ms).then_some(it.id);
         let files = entries.iter().filter(|it| !it.is_directory);
-        let ids = HashMap::from_iter(files.map(|it| (it.path.clone(), id_if_chosen(it))));
+        let files = HashMap::from_iter(files.map(|it| (it.path.clone(), it.clone())));
         entries.retain(|it| it.deleted_ms >= start_ms);
-        entries.retain(|it| is_at(it, path) || !is_spent_log(it, &ids));
+        entries.retain(|it| is_at(it, path) || !is_spent_log(it, &files, &rewrites, start_ms));
         UndeleteChoice {
             older: all - entries.len(),
             entries,
@@ -100,15 +102,41 @@ fn database_of(entry: &DeletedEntry) -> Option<&[u8]> {
     database.filter(|it| !entry.is_directory && !it.is_empty() && !it.ends_with(b"/"))
 }
 
-/// Whether SQLite itself has removed the file. It commits by that, and would undo the commit if the file came back.
-/// `ids` has the listed files, and the ids of the chosen ones. Two deletions can have one time, but their ids are in order.
-fn is_spent_log(entry: &DeletedEntry, ids: &HashMap<Bytes, Option<u64>>) -> bool {
-    match database_of(entry).and_then(|it| ids.get(it)) {
-        // The last log of a closed database repeats only pages that it has.
-        Some(Some(database)) => entry.path.ends_with(b"-journal") && entry.id < *database,
-        Some(None) => true,
-        None => false,
+/// Whether SQLite itself has removed the log, which could undo later changes of its database if it came back. `files` has the
+/// newest entry of each file. Two deletions can have one time, but their ids are in order.
+///
+/// `rm -r` takes `a.db` before `a.db-wal`, but the parallel requests of an S3 client can swap the two. So a WAL that went just
+/// before its database comes back, unless Ann has copied a backup over `a.db` in between, or written it with a rollback journal.
+fn is_spent_log(
+    log: &DeletedEntry,
+    files: &HashMap<Bytes, DeletedEntry>,
+    rewrites: &HashMap<Bytes, u64>,
+    start_ms: i64,
+) -> bool {
+    let Some(database) = database_of(log).and_then(|it| files.get(it)) else {
+        return false;
+    };
+    let may_be_swapped = log.path.ends_with(b"-wal")
+        && database.deleted_ms.saturating_sub(log.deleted_ms) <= SWAP_MS
+        && rewrites.get(&database.path).is_none_or(|id| *id < log.id);
+    database.deleted_ms < start_ms || (log.id < database.id && !may_be_swapped)
+}
+
+/// Returns the id of the last sign, for each path of a listing, of a change without a WAL: an entry other than its newest, or a rollback journal.
+fn rewrites(entries: &[DeletedEntry]) -> HashMap<Bytes, u64> {
+    let earlier = entries
+        .array_windows()
+        .filter(|[newer, older]| newer.path == older.path);
+    let earlier = earlier.map(|[_, it]| (&it.path[..], it.id));
+    let journals = entries
+        .iter()
+        .filter_map(|it| Some((it.path.strip_suffix(b"-journal")?, it.id)));
+    let mut latest = HashMap::new();
+    for (path, id) in earlier.chain(journals) {
+        let known = latest.entry(Bytes::copy_from_slice(path)).or_insert(id);
+        *known = id.max(*known);
     }
+    latest
 }
 
 fn start_of_latest(entries: &[DeletedEntry]) -> i64 {
@@ -358,6 +386,26 @@ mod tests {
             ids(all.choose("", entries, false)),
             (vec![10, 11, 12, 14, 13, 16, 15], 1)
         );
+    }
+
+    #[test]
+    fn a_wal_does_not_come_back_beside_a_database_that_may_have_changed_since() {
+        let mut entries = listing(&[
+            ("copied", 12, ""),
+            ("copied", 11, "r"),
+            ("copied-wal", 10, ""),
+            ("journal", 15, ""),
+            ("journal-journal", 14, ""),
+            ("journal-wal", 13, ""),
+            ("swapped", 19, ""),
+            ("swapped", 16, "r"),
+            ("swapped-journal", 17, ""),
+            ("swapped-wal", 18, ""),
+        ]);
+        entries.iter_mut().for_each(|it| it.deleted_ms = 0);
+        entries.extend(listing(&[("used", 22, ""), ("used-wal", 20, "")]));
+        let choice = DeletedFilter::default().choose("", entries, false);
+        assert_eq!(ids(choice), (vec![12, 15, 19, 18, 22], 5));
     }
 
     #[test]

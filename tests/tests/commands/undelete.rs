@@ -203,3 +203,15 @@ fn a_tree_gets_no_log_of_a_database_that_exists() {
     assert!(refusal(&cluster, "/s3v/work/d").contains("damage the database"));
     assert!(!dir.join("d/a.db-journal").exists() && dir.join("d/travel-journal").exists());
 }
+
+#[test]
+fn a_database_that_a_backup_has_replaced_comes_back_without_its_earlier_wal() {
+    for layout in ["fso", "obs"] {
+        let (cluster, dir) = start(layout);
+        let script = "mkdir d; sqlite3 d/a.db 'pragma journal_mode=wal; create table t(a); insert into t values(1)'
+            cp d/a.db backup; sqlite3 d/a.db 'delete from t'; cp backup d/a.db; rm -r d";
+        run(&dir, "sh", &["-ec", script]);
+        undelete(&cluster, "/s3v/work/d");
+        assert_eq!(run(&dir, "sqlite3", &["d/a.db", "select a from t"]), "1\n");
+    }
+}
