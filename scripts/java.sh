@@ -5,7 +5,8 @@
 #   java.sh jars SET                             prints their directory
 #   java.sh run SET [JVM FLAG...] CLASS [ARG...] compiles the sources if they have changed, and runs a class
 #
-# All results are kept outside the tree, under the hash of their input. $HADOOP_CONF_DIR joins the class path.
+# All results are kept outside the tree, under the hash of their input. $HADOOP_CONF_DIR joins the class path,
+# and so do the jars of the set $WITH_JARS.
 set -euo pipefail
 shopt -s nullglob
 export LC_ALL=C.UTF-8
@@ -68,7 +69,8 @@ create "$classes" javac "${quick[@]/#/-J}" --release 25 -proc:none -cp "$(class_
 
 sharing=-XX:SharedArchiveFile=$archive
 [[ -e $archive ]] || sharing=-XX:DumpLoadedClassList=$cache/$$.list
+further=${WITH_JARS:+:$("$0" jars "$WITH_JARS")/*}
 
 exec java "${quick[@]}" "${allowed[@]}" "$sharing" -Xlog:disable -Xlog:all=error:stderr -Djava.io.tmpdir="${TMPDIR:-/tmp}" \
   -Dlog4j.configuration="file:$root/log4j.properties" -Dtests.log.level="${JAVA_LOGLEVEL:-WARN}" \
-  -cp "$(class_path):$classes${HADOOP_CONF_DIR:+:$HADOOP_CONF_DIR}" "$@"
+  -cp "$(class_path):$classes${HADOOP_CONF_DIR:+:$HADOOP_CONF_DIR}$further" "$@"

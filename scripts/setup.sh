@@ -185,7 +185,7 @@ install ca-certificates clang g++ libclang-dev libkrb5-dev pkgconf fuse3
   echo "setup: only root can unmount without /etc/mtab: run 'ln -s ../proc/self/mounts /etc/mtab' as root" >&2
 [[ -n ${1:-} ]] || exit 0
 if [[ $1 == conformance ]]; then
-  install_java client contract kms spark
+  install_java client contract kms spark webhdfs
   require_python
   scripts/python.sh --install
   # The last Spark that Iceberg supports. It must fit tests/java/spark/pom.xml.

@@ -33,6 +33,13 @@ pub fn java(set: &str) -> Command {
     command
 }
 
+/// Like `java("client")`, with the further jar that `webhdfs://` needs.
+pub fn webhdfs_client() -> Command {
+    let mut command = java("client");
+    command.env("WITH_JARS", "webhdfs");
+    command
+}
+
 /// Returns Python with the packages of `tests/conformance/requirements.txt`.
 pub fn python() -> Command {
     Command::new(format!("{SCRIPTS}/python.sh"))

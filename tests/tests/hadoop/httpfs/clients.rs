@@ -73,7 +73,8 @@ fn fsspec_hdfs_and_opendal_read_and_write() {
 #[test]
 #[ignore = "part of make conformance"]
 fn hadoop_parses_the_replies_that_no_contract_suite_covers() {
-    let (jvm, cluster) = (Jvm::start(), Cluster::start(ClusterOptions::default()));
+    let jvm = Jvm::start_with(&mut java::webhdfs_client());
+    let cluster = Cluster::start(ClusterOptions::default());
     let (fs, bucket, file) = (
         jvm.connect(&cluster.webhdfs().endpoint()),
         "/vol/bucket",

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use ozone_tests::hadoop::Endpoint;
-use ozone_tests::java::{Jvm, java};
+use ozone_tests::java::{Jvm, webhdfs_client};
 use ozone_tests::kdc::Kdc;
 use ozone_tests::wait::wait_for;
 use ozone_tests::webhdfs::{HttpFs, WebHdfs};
@@ -289,7 +289,7 @@ fn hadoop_replaces_a_cancelled_token(kdc: &Kdc, web: &WebHdfs) {
         "-Djava.security.krb5.conf={}",
         kdc.settings_file().display()
     );
-    let jvm = Jvm::start_with(java("client").envs(kdc.environment("ann")).arg(realm));
+    let jvm = Jvm::start_with(webhdfs_client().envs(kdc.environment("ann")).arg(realm));
     let uri = web.endpoint().uri.replace("127.0.0.1", "localhost");
     let endpoint = Endpoint::new(&uri).with("hadoop.security.authentication", "kerberos");
     let users = jvm.class("org.apache.hadoop.security.UserGroupInformation");

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use ozone_tests::hadoop::{Endpoint, FileSystem};
-use ozone_tests::java::{Jvm, java};
+use ozone_tests::java::{Jvm, webhdfs_client};
 use ozone_tests::wait::wait_for;
 use ozone_tests::webhdfs::HttpFs;
 
@@ -34,7 +34,7 @@ fn swebhdfs(site: &Site, gateway: &HttpFs, name: &str) -> FileSystem {
     }
     let trust = format!("-Djavax.net.ssl.trustStore={}", store.display());
     let endpoint = Endpoint::new(&format!("swebhdfs://{}", gateway.client.address));
-    Jvm::start_with(java("client").arg(trust))
+    Jvm::start_with(webhdfs_client().arg(trust))
         .as_user(OWNER)
         .connect(&endpoint)
 }
