@@ -129,13 +129,13 @@ fn stuck_releases_and_direct_reads_leave_slots_for_other_files() {
 fn the_object_of_a_killed_writer_can_be_removed_and_is_never_published() {
     let mut cluster = start(DaemonOptions::single_replica());
     cluster.kill9(Daemon::Datanode(1));
-    // The first waits in a write, and the second in its close.
+    // The first waits in a write, and the second in its close. After a truncation, a delegation would let that close return.
     let mut writers = [
         "exec dd if=/dev/zero of=obs/new bs=1M",
-        "exec dd if=data of=obs/data bs=100K count=1",
+        "exec dd if=data of=obs/data bs=100K count=1 seek=30 conv=notrunc",
     ]
     .map(|it| Program::start(&cluster, it));
-    let written = "until [ -e obs/new ] && [ $(stat -c%s obs/data) = 102400 ]; do sleep .1; done";
+    let written = "until [ -e obs/new ] && [ $(stat -c%s obs/data) = 3174400 ]; do sleep .1; done";
     Program::start(&cluster, written).succeeds();
     keep_waiting(&mut writers, 3);
     end_all(&mut writers, Signal::SIGKILL);
