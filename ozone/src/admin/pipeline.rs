@@ -100,7 +100,17 @@ pub(super) async fn run(command: Command, admin: &Admin) -> Result<()> {
                 all.len()
             ))?;
             for pipeline in all {
-                set_state(pipeline.id.text(), PipelineState::PipelineClosed, admin).await?;
+                let closed = set_state(pipeline.id.text(), PipelineState::PipelineClosed, admin);
+                // SCM may have closed and removed it since the listing.
+                if let Err(error) = closed.await
+                    && filter
+                        .pipelines(admin)
+                        .await?
+                        .iter()
+                        .any(|it| it.id == pipeline.id)
+                {
+                    return Err(error);
+                }
             }
             Ok(())
         }
