@@ -1,6 +1,6 @@
 //! Lists, restores and purges the deleted and replaced files that a bucket keeps (docs/guide/undelete.md).
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,8 +21,6 @@ const BATCH: usize = 250;
 const PENDING_POLL: Duration = Duration::from_millis(100);
 /// A longer pause between two removals separates two deletions.
 const PAUSE_MS: i64 = 60_000;
-/// The parallel deletions of two neighbouring keys are at most this far apart.
-const SWAP_MS: i64 = 1000;
 
 /// Narrows the kept entries of a path down.
 #[derive(Debug, Clone, Copy, Default)]
@@ -70,17 +68,15 @@ impl DeletedFilter {
         has_new_path: bool,
     ) -> UndeleteChoice {
         self.apply(path, &mut entries);
-        let rewrites = rewrites(&entries);
         entries.dedup_by(|older, newer| older.path == newer.path);
         entries.retain(|it| !it.is_replaced || has_new_path || is_at(it, path));
         // A directory that is back still marks its deletion as the latest, so a repeated undelete adds nothing.
         let start_ms = self.since_ms.unwrap_or_else(|| start_of_latest(&entries));
         entries.retain(|it| has_new_path || !it.is_back);
         let all = entries.len();
-        let files = entries.iter().filter(|it| !it.is_directory);
-        let files = HashMap::from_iter(files.map(|it| (it.path.clone(), it.clone())));
+        let spent = spent_logs(&entries, start_ms);
         entries.retain(|it| it.deleted_ms >= start_ms);
-        entries.retain(|it| is_at(it, path) || !is_spent_log(it, &files, &rewrites, start_ms));
+        entries.retain(|it| is_at(it, path) || !spent.contains(&it.path));
         UndeleteChoice {
             older: all - entries.len(),
             entries,
@@ -102,41 +98,29 @@ fn database_of(entry: &DeletedEntry) -> Option<&[u8]> {
     database.filter(|it| !entry.is_directory && !it.is_empty() && !it.ends_with(b"/"))
 }
 
-/// Whether SQLite itself has removed the log, which could undo later changes of its database if it came back. `files` has the
-/// newest entry of each file. Two deletions can have one time, but their ids are in order.
-///
-/// `rm -r` takes `a.db` before `a.db-wal`, but the parallel requests of an S3 client can swap the two. So a WAL that went just
-/// before its database comes back, unless Ann has copied a backup over `a.db` in between, or written it with a rollback journal.
-fn is_spent_log(
-    log: &DeletedEntry,
-    files: &HashMap<Bytes, DeletedEntry>,
-    rewrites: &HashMap<Bytes, u64>,
-    start_ms: i64,
-) -> bool {
-    let Some(database) = database_of(log).and_then(|it| files.get(it)) else {
-        return false;
-    };
-    let may_be_swapped = log.path.ends_with(b"-wal")
-        && database.deleted_ms.saturating_sub(log.deleted_ms) <= SWAP_MS
-        && rewrites.get(&database.path).is_none_or(|id| *id < log.id);
-    database.deleted_ms < start_ms || (log.id < database.id && !may_be_swapped)
+/// Returns the paths of the logs among `newest`, which has one entry for each path, that could undo later changes of their databases.
+fn spent_logs(newest: &[DeletedEntry], start_ms: i64) -> HashSet<Bytes> {
+    let logs = Vec::from_iter(newest.iter().filter_map(|it| Some((database_of(it)?, it))));
+    let wanted: HashSet<_> = logs.iter().map(|(database, _)| *database).collect();
+    let files = newest.iter().filter(|it| !it.is_directory);
+    let files = files.filter(|it| wanted.contains(&it.path[..]));
+    let databases: HashMap<_, _> = files.map(|it| (&it.path[..], it)).collect();
+    let spent = logs.iter().filter(|(path, log)| {
+        let database = databases.get(path);
+        database.is_some_and(|it| it.deleted_ms < start_ms || !belongs_to(log, it))
+    });
+    spent.map(|(_, log)| log.path.clone()).collect()
 }
 
-/// Returns the id of the last sign, for each path of a listing, of a change without a WAL: an entry other than its newest, or a rollback journal.
-fn rewrites(entries: &[DeletedEntry]) -> HashMap<Bytes, u64> {
-    let earlier = entries
-        .array_windows()
-        .filter(|[newer, older]| newer.path == older.path);
-    let earlier = earlier.map(|[_, it]| (&it.path[..], it.id));
-    let journals = entries
-        .iter()
-        .filter_map(|it| Some((it.path.strip_suffix(b"-journal")?, it.id)));
-    let mut latest = HashMap::new();
-    for (path, id) in earlier.chain(journals) {
-        let known = latest.entry(Bytes::copy_from_slice(path)).or_insert(id);
-        *known = id.max(*known);
-    }
-    latest
+/// Whether `log` describes the content with which `database` was deleted. Two deletions can have one time, but their ids are in order.
+///
+/// `rm -r` takes `a.db` before `a.db-wal`, but the parallel requests of an S3 client can swap the two. So a WAL that went first
+/// comes back, unless Ann has written or replaced `a.db` since. If SQLite removed it, the database has its pages already.
+/// A rollback journal that went first never comes back: its deletion was a commit.
+fn belongs_to(log: &DeletedEntry, database: &DeletedEntry) -> bool {
+    let is_unchanged =
+        database.parent_id == log.parent_id && database.arrival_ms.cast_signed() < log.deleted_ms;
+    database.id < log.id || (log.path.ends_with(b"-wal") && is_unchanged)
 }
 
 fn start_of_latest(entries: &[DeletedEntry]) -> i64 {
@@ -379,7 +363,7 @@ mod tests {
             ("travel-journal", 15, ""),
         ]);
         let all = DeletedFilter::default();
-        entries.iter_mut().for_each(|it| it.deleted_ms = 0);
+        entries.iter_mut().for_each(|it| it.deleted_ms = 1);
         let named = all.choose("a.db-journal", entries[1..2].to_vec(), false);
         assert_eq!(ids(named), (vec![9], 0));
         assert_eq!(
@@ -390,22 +374,13 @@ mod tests {
 
     #[test]
     fn a_wal_does_not_come_back_beside_a_database_that_may_have_changed_since() {
-        let mut entries = listing(&[
-            ("copied", 12, ""),
-            ("copied", 11, "r"),
-            ("copied-wal", 10, ""),
-            ("journal", 15, ""),
-            ("journal-journal", 14, ""),
-            ("journal-wal", 13, ""),
-            ("swapped", 19, ""),
-            ("swapped", 16, "r"),
-            ("swapped-journal", 17, ""),
-            ("swapped-wal", 18, ""),
-        ]);
-        entries.iter_mut().for_each(|it| it.deleted_ms = 0);
-        entries.extend(listing(&[("used", 22, ""), ("used-wal", 20, "")]));
-        let choice = DeletedFilter::default().choose("", entries, false);
-        assert_eq!(ids(choice), (vec![12, 15, 19, 18, 22], 5));
+        let comes_back = |arrival_ms, parent_id| {
+            let mut entries = listing(&[("a.db", 40, ""), ("a.db-wal", 10, "")]);
+            (entries[0].arrival_ms, entries[0].parent_id) = (arrival_ms, parent_id);
+            ids(DeletedFilter::default().choose("", entries, false)) == (vec![40, 10], 0)
+        };
+        assert!(comes_back(9_999, 0));
+        assert!(!comes_back(10_000, 0) && !comes_back(10_001, 0) && !comes_back(9_999, 7));
     }
 
     #[test]

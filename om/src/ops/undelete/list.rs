@@ -160,6 +160,8 @@ fn describe(
         is_replaced: entry.is_replaced,
         is_directory,
         size: if is_directory { 0 } else { row.size },
+        arrival_ms: row.arrival_ms,
+        parent_id: entry.parent_id,
         owner: row.owner,
         is_back: is_directory && key_path::parent(rows, root, &inside())?.is_some(),
     })
