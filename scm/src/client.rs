@@ -119,7 +119,10 @@ pub enum AdminError {
     /// The configuration or the caller's certificate is unusable.
     #[error(transparent)]
     Identity(#[from] ClientIdentityError),
-    /// SCM refused the request.
+    /// The container, pipeline or datanode does not exist.
+    #[error("{0}")]
+    NotFound(String),
+    /// SCM refused the request for another reason.
     #[error("{0}")]
     Refused(String),
     /// No leader replied before the deadline.
@@ -243,6 +246,9 @@ impl AdminClient {
         };
         match self.caller.call(attempt).await {
             Ok(response) => Ok(response.into_inner()),
+            Err(FailoverError::Refused(error)) if error.0.code() == Code::NotFound => {
+                Err(AdminError::NotFound(error.to_string()))
+            }
             Err(FailoverError::Refused(error)) => Err(AdminError::Refused(error.to_string())),
             Err(error) => Err(AdminError::Unavailable(error.to_string())),
         }

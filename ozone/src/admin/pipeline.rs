@@ -5,6 +5,7 @@ use clap::{Args, Subcommand};
 use ozone_model::Redundancy;
 use ozone_proto::hdds::{Pipeline, PipelineState};
 use ozone_proto::scm::{CreatePipelineRequest, SetPipelineStateRequest};
+use ozone_scm::AdminError;
 
 use super::target::{Admin, call};
 use super::view::{ReplicationArgs, pipeline_json, pipeline_line, pipeline_state};
@@ -103,11 +104,7 @@ pub(super) async fn run(command: Command, admin: &Admin) -> Result<()> {
                 let closed = set_state(pipeline.id.text(), PipelineState::PipelineClosed, admin);
                 // SCM may have closed and removed it since the listing.
                 if let Err(error) = closed.await
-                    && filter
-                        .pipelines(admin)
-                        .await?
-                        .iter()
-                        .any(|it| it.id == pipeline.id)
+                    && !matches!(error.downcast_ref(), Some(AdminError::NotFound(_)))
                 {
                     return Err(error);
                 }
