@@ -74,10 +74,35 @@ impl fmt::Display for AttemptError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Transport(status) => f.write_str(&describe(status)),
+            // A follower's own advice is for a cluster without a leader.
+            Self::Deferred(_) if let Verdict::NotLeader(Some(leader)) = self.verdict() => write!(
+                f,
+                "NOT_LEADER the leader, {leader}, has not replied: it may be down, or wait for a mount that `ozone client list` shows"
+            ),
             Self::Deferred(response) => {
                 let message = response.message.as_deref().unwrap_or_default();
                 write!(f, "{} {message}", response.status().as_str_name())
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_advises_to_start_oms_only_if_it_knows_no_leader() {
+        let reason = |leader: &str| {
+            let response = OmResponse {
+                status: Status::NotLeader.into(),
+                message: Some("start a majority".to_owned()),
+                leader_om_node_id: Some(leader.to_owned()),
+                ..Default::default()
+            };
+            AttemptError::Deferred(Box::new(response)).to_string()
+        };
+        assert_eq!(reason(""), "NOT_LEADER start a majority");
+        assert!(reason("om2:9862").contains("the leader, om2:9862, has not replied"));
     }
 }
