@@ -59,7 +59,10 @@ fn parse_since(text: &str) -> Result<Since, &'static str> {
 
 /// Runs the command. The exit codes are those of `ozone sh`.
 pub fn run_history(args: HistoryArgs, config: &Config) -> LocalBoxFuture<'_, ExitCode> {
-    Box::pin(async move { exit(request::begin("history", args.run(&Shell::new(config))).await) })
+    Box::pin(async move {
+        let outcome = request::begin("history", args.run(&Shell::new(config))).await;
+        exit(outcome.map_err(|error| error.with_path_hint(&args.path)))
+    })
 }
 
 impl HistoryArgs {

@@ -49,7 +49,10 @@ pub struct UndeleteArgs {
 
 /// Runs the command. The exit codes are those of `ozone sh`.
 pub fn run_undelete(args: UndeleteArgs, config: &Config) -> LocalBoxFuture<'_, ExitCode> {
-    Box::pin(async move { exit(request::begin("undelete", args.run(&Shell::new(config))).await) })
+    Box::pin(async move {
+        let outcome = request::begin("undelete", args.run(&Shell::new(config))).await;
+        exit(outcome.map_err(|error| error.with_path_hint(&args.path)))
+    })
 }
 
 impl UndeleteArgs {
