@@ -52,6 +52,12 @@ pub fn parse_key(printed: &str) -> [String; 2] {
     [(); 2].map(|()| values.next().expect("a key and a secret").1.to_owned())
 }
 
+/// Returns the number and the bytes of the kept files in the output of `ozone sh bucket info`.
+pub fn parse_kept(printed: &str) -> [usize; 2] {
+    let info: serde_json::Value = serde_json::from_str(printed).expect("JSON");
+    ["keptFiles", "keptBytes"].map(|it| info["undelete"][it].as_u64().unwrap_or(0) as usize)
+}
+
 /// Returns the errno of a call that must have failed.
 pub fn errno<T: fmt::Debug>(result: io::Result<T>) -> Errno {
     let error = result.expect_err("an error");

@@ -206,12 +206,33 @@ fn a_tree_gets_no_log_of_a_database_that_exists() {
 
 #[test]
 fn a_database_that_a_backup_has_replaced_comes_back_without_its_earlier_wal() {
+    let replacements = [
+        "cp backup/a.db d/a.db",
+        "dd if=backup/a.db of=d/a.db conv=notrunc,fsync",
+        "mv d earlier; mv backup d",
+    ];
     for layout in ["fso", "obs"] {
         let (cluster, dir) = start(layout);
-        let script = "mkdir d; sqlite3 d/a.db 'pragma journal_mode=wal; create table t(a); insert into t values(1)'
-            cp d/a.db backup; sqlite3 d/a.db 'delete from t'; cp backup d/a.db; rm -r d";
-        run(&dir, "sh", &["-ec", script]);
-        undelete(&cluster, "/s3v/work/d");
-        assert_eq!(run(&dir, "sqlite3", &["d/a.db", "select a from t"]), "1\n");
+        for (n, replacement) in replacements.iter().enumerate() {
+            let script = format!(
+                "mkdir -p {n}/d {n}/backup; cd {n}
+                sqlite3 d/a.db 'pragma journal_mode=wal; create table t(a); insert into t values(1)'
+                cp d/a.db backup; sync backup/a.db; sqlite3 d/a.db 'delete from t'; {replacement}; rm -r d"
+            );
+            run(&dir, "sh", &["-ec", &script]);
+            undelete(&cluster, &format!("/s3v/work/{n}/d"));
+            let rows = run(
+                &dir,
+                "sqlite3",
+                &[&format!("{n}/d/a.db"), "select a from t"],
+            );
+            assert_eq!(rows, "1\n", "{layout}: {replacement}");
+        }
     }
+}
+
+#[test]
+fn a_relative_path_that_is_taken_for_an_address_gets_a_hint() {
+    let (cluster, _) = start("fso");
+    assert!(refusal(&cluster, "project/src/a").contains("give ./project/src/a"));
 }

@@ -6,21 +6,17 @@ use std::time::Duration;
 
 use nix::sys::statvfs::statvfs;
 use ozone_tests::content::{bytes, write_durably};
-use ozone_tests::shell::run;
+use ozone_tests::shell::{parse_kept, run};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
-use serde_json::Value;
 
 const MIB: usize = 1 << 20;
 
 /// Waits until `vol/NAME` keeps so many files and bytes.
 fn await_kept(cluster: &Cluster, name: &str, expected: [usize; 2]) {
     wait_for(Duration::from_secs(60), || {
-        let info: Value =
-            serde_json::from_str(&cluster.sh(&format!("bucket info vol/{name}"))).unwrap();
-        let found = ["keptFiles", "keptBytes"]
-            .map(|it| info["undelete"][it].as_u64().unwrap_or(0) as usize);
-        (found == expected).then_some(()).ok_or(info.to_string())
+        let info = cluster.sh(&format!("bucket info vol/{name}"));
+        (parse_kept(&info) == expected).then_some(()).ok_or(info)
     });
 }
 

@@ -8,7 +8,7 @@ use nix::errno::Errno;
 use ozone_tests::content::{bytes, number, write_durably};
 use ozone_tests::power::PowerDisk;
 use ozone_tests::s3::Gateway;
-use ozone_tests::shell::errno;
+use ozone_tests::shell::{errno, parse_kept};
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 
 const MIB: usize = 1 << 20;
@@ -84,9 +84,8 @@ fn kept_files_give_way_before_the_disks_refuse_a_write() {
         write_durably(&path, &content).unwrap();
         fs::remove_file(path).unwrap();
     }
-    let info = it.cluster.ozone(&["sh", "bucket", "info", "vol/bucket"]);
-    let info: serde_json::Value = serde_json::from_slice(&info.stdout).unwrap();
-    assert!(info["undelete"]["keptFiles"].as_u64() > Some(1), "{info}");
+    let info = it.cluster.succeed_line("sh bucket info vol/bucket");
+    assert!(parse_kept(&info)[0] > 1, "{info}");
     it.cluster.doctor().finds("kept_files", &["nearly full"]);
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::power::PowerDisk;
+use ozone_tests::shell::parse_kept;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 
@@ -132,11 +133,7 @@ fn small_kept_files_give_way_to_a_full_disk_of_the_om() {
     let mut cluster = Cluster::start(on_disk(&disk));
     let bucket = cluster.bucket("vol", "bucket");
     cluster.sh("bucket update --undelete 1d vol/bucket");
-    let kept = || {
-        let info = cluster.sh("bucket info vol/bucket");
-        let info: serde_json::Value = serde_json::from_str(&info).unwrap();
-        info["undelete"]["keptFiles"].as_u64().unwrap_or(0)
-    };
+    let kept = || parse_kept(&cluster.sh("bucket info vol/bucket"))[0];
     // Empty files take no space on a datanode.
     for name in ["older", "newer"] {
         write_durably(&bucket.join(name), b"").unwrap();

@@ -1,5 +1,9 @@
-//! The end of containers that were never written.
+//! The end of containers that were never written, and of pipelines.
 
+use std::fs;
+use std::io::{self, Write};
+
+use nix::fcntl::{FcntlArg, fcntl};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, Daemons};
 
@@ -32,4 +36,35 @@ fn an_unwritten_container_is_deleted_once_its_dead_member_returns() {
     await_none(&cluster, "pipeline list -r THREE");
     cluster.start_one(Daemon::Datanode(3));
     await_none(&cluster, "container list --state CLOSING");
+}
+
+#[test]
+fn closing_all_pipelines_succeeds_although_one_goes_after_the_listing() {
+    let cluster = Daemons::start(options(1, "ONE"));
+    let id = wait_for(TIMEOUT, || {
+        let open = list(&cluster, "pipeline list -s OPEN");
+        let id = open.first().and_then(|it| it["id"]["id"].as_str());
+        Ok(id.ok_or("no open pipeline")?.to_owned())
+    });
+    // A full pipe stops the command at its first line, which follows the listing.
+    let (reader, mut writer) = io::pipe().unwrap();
+    let capacity = fcntl(&writer, FcntlArg::F_GETPIPE_SZ).unwrap();
+    writer.write_all(&vec![b' '; capacity as usize]).unwrap();
+    let line = words("pipeline close --all");
+    let mut command = cluster.command(&line).stdout(writer).spawn().unwrap();
+    wait_for(TIMEOUT, || {
+        let threads = fs::read_dir(format!("/proc/{}/task", command.id())).unwrap();
+        let places =
+            threads.filter_map(|it| fs::read_to_string(it.ok()?.path().join("wchan")).ok());
+        let places = String::from_iter(places);
+        places.contains("pipe_write").then_some(()).ok_or(places)
+    });
+    admin(&cluster, &format!("pipeline close {id}"));
+    wait_for(TIMEOUT, || {
+        let all = admin(&cluster, "pipeline list");
+        (!all.contains(&id)).then_some(()).ok_or(all)
+    });
+    let printed = io::read_to_string(reader).unwrap();
+    assert_eq!(printed.trim(), "Sending close command for 1 pipelines...");
+    assert!(command.wait().unwrap().success());
 }
