@@ -21,6 +21,8 @@ const BATCH: usize = 250;
 const PENDING_POLL: Duration = Duration::from_millis(100);
 /// A longer pause between two removals separates two deletions.
 const PAUSE_MS: i64 = 60_000;
+/// The parallel deletions of two neighbouring keys are at most this far apart.
+const SWAP_MS: i64 = 1000;
 
 /// Narrows the kept entries of a path down.
 #[derive(Debug, Clone, Copy, Default)]
@@ -74,7 +76,9 @@ impl DeletedFilter {
         let start_ms = self.since_ms.unwrap_or_else(|| start_of_latest(&entries));
         entries.retain(|it| has_new_path || !it.is_back);
         let all = entries.len();
-        let spent = spent_logs(&entries, start_ms);
+        let spent = logs_where(&entries, |log, database| {
+            database.deleted_ms < start_ms || is_spent(log, database)
+        });
         entries.retain(|it| it.deleted_ms >= start_ms);
         entries.retain(|it| is_at(it, path) || !spent.contains(&it.path));
         UndeleteChoice {
@@ -98,29 +102,48 @@ fn database_of(entry: &DeletedEntry) -> Option<&[u8]> {
     database.filter(|it| !entry.is_directory && !it.is_empty() && !it.ends_with(b"/"))
 }
 
-/// Returns the paths of the logs among `newest`, which has one entry for each path, that could undo later changes of their databases.
-fn spent_logs(newest: &[DeletedEntry], start_ms: i64) -> HashSet<Bytes> {
+/// Returns the paths of the logs that meet a condition with their databases. `newest` has one entry for each path.
+fn logs_where(
+    newest: &[DeletedEntry],
+    condition: impl Fn(&DeletedEntry, &DeletedEntry) -> bool,
+) -> HashSet<Bytes> {
     let logs = Vec::from_iter(newest.iter().filter_map(|it| Some((database_of(it)?, it))));
     let wanted: HashSet<_> = logs.iter().map(|(database, _)| *database).collect();
     let files = newest.iter().filter(|it| !it.is_directory);
     let files = files.filter(|it| wanted.contains(&it.path[..]));
     let databases: HashMap<_, _> = files.map(|it| (&it.path[..], it)).collect();
-    let spent = logs.iter().filter(|(path, log)| {
-        let database = databases.get(path);
-        database.is_some_and(|it| it.deleted_ms < start_ms || !belongs_to(log, it))
-    });
-    spent.map(|(_, log)| log.path.clone()).collect()
+    let found = logs
+        .iter()
+        .filter(|(path, log)| databases.get(path).is_some_and(|it| condition(log, it)));
+    found.map(|(_, log)| log.path.clone()).collect()
 }
 
-/// Whether `log` describes the content with which `database` was deleted. Two deletions can have one time, but their ids are in order.
+/// Whether SQLite or the user has discarded `log` before its database. Two deletions can have one time, but their ids are in order.
 ///
-/// `rm -r` takes `a.db` before `a.db-wal`, but the parallel requests of an S3 client can swap the two. So a WAL that went first
-/// comes back, unless Ann has written or replaced `a.db` since. If SQLite removed it, the database has its pages already.
-/// A rollback journal that went first never comes back: its deletion was a commit.
-fn belongs_to(log: &DeletedEntry, database: &DeletedEntry) -> bool {
-    let is_unchanged =
-        database.parent_id == log.parent_id && database.arrival_ms.cast_signed() < log.deleted_ms;
-    database.id < log.id || (log.path.ends_with(b"-wal") && is_unchanged)
+/// The deletion of a rollback journal is a commit. `rm -r` takes `a.db` before `a.db-wal`, but the parallel requests of an S3 client
+/// can swap the two. So a WAL that went first comes back if it is newer than its database, or if that had rested and followed at once.
+/// Neither holds after a checkpoint at a close, or after Ann has copied a backup over `a.db` and removed the WAL.
+fn is_spent(log: &DeletedEntry, database: &DeletedEntry) -> bool {
+    let rest_ms = log.deleted_ms - database.arrival_ms.cast_signed();
+    let is_swapped =
+        database.deleted_ms - log.deleted_ms <= SWAP_MS && (rest_ms > SWAP_MS || has_writer(log));
+    let is_needed = log.path.ends_with(b"-wal")
+        && log.parent_id == database.parent_id
+        && (database.arrival_ms < log.arrival_ms || is_swapped);
+    log.id < database.id && !is_needed
+}
+
+/// Whether one of the two has changed after the other went. The log may be that of a later database of this name, or the
+/// database may have been written through a hard link.
+fn has_parted(log: &DeletedEntry, database: &DeletedEntry) -> bool {
+    let has_changed = log.arrival_ms.cast_signed() > database.deleted_ms
+        || database.arrival_ms.cast_signed() > log.deleted_ms;
+    log.parent_id != database.parent_id || (has_changed && !has_writer(log))
+}
+
+/// Whether a program has gone on writing the deleted log, and thus has its database open too.
+fn has_writer(log: &DeletedEntry) -> bool {
+    log.arrival_ms.cast_signed() > log.deleted_ms
 }
 
 fn start_of_latest(entries: &[DeletedEntry]) -> i64 {
@@ -182,8 +205,9 @@ impl Objects {
         mut report: impl FnMut(Progress) + Send,
     ) -> Result<()> {
         let mut safe = Vec::with_capacity(entries.len());
+        let parted = logs_where(entries, has_parted);
         for entry in entries {
-            if !self.is_log_of_live_file(name, to, entry).await {
+            if !parted.contains(&entry.path) && !self.is_log_of_live_file(name, to, entry).await {
                 safe.push(entry.clone());
                 continue;
             }
@@ -363,7 +387,7 @@ mod tests {
             ("travel-journal", 15, ""),
         ]);
         let all = DeletedFilter::default();
-        entries.iter_mut().for_each(|it| it.deleted_ms = 1);
+        entries.iter_mut().for_each(|it| it.deleted_ms = 2000);
         let named = all.choose("a.db-journal", entries[1..2].to_vec(), false);
         assert_eq!(ids(named), (vec![9], 0));
         assert_eq!(
@@ -372,15 +396,35 @@ mod tests {
         );
     }
 
+    /// Returns a WAL and its database. Each has the seconds of its last change and of its deletion.
+    fn pair(wal: (u64, i64), database: (u64, i64)) -> [DeletedEntry; 2] {
+        [("a.db-wal", wal), ("a.db", database)].map(|(path, (changed, deleted))| DeletedEntry {
+            arrival_ms: changed * 1000,
+            ..listing(&[(path, deleted, "")]).remove(0)
+        })
+    }
+
     #[test]
-    fn a_wal_does_not_come_back_beside_a_database_that_may_have_changed_since() {
-        let comes_back = |arrival_ms, parent_id| {
-            let mut entries = listing(&[("a.db", 40, ""), ("a.db-wal", 10, "")]);
-            (entries[0].arrival_ms, entries[0].parent_id) = (arrival_ms, parent_id);
-            ids(DeletedFilter::default().choose("", entries, false)) == (vec![40, 10], 0)
-        };
-        assert!(comes_back(9_999, 0));
-        assert!(!comes_back(10_000, 0) && !comes_back(10_001, 0) && !comes_back(9_999, 7));
+    fn a_wal_that_went_first_is_spent_unless_it_is_newer_or_was_swapped() {
+        let check = |[log, database]: [DeletedEntry; 2]| is_spent(&log, &database);
+        assert!(!check(pair((5, 10), (4, 40))), "newer");
+        assert!(!check(pair((5, 10), (6, 11))), "swapped");
+        assert!(!check(pair((20, 10), (30, 11))), "still open");
+        assert!(check(pair((5, 10), (10, 11))), "closed");
+        assert!(check(pair((5, 10), (6, 40))), "discarded");
+        assert!(check(pair((5, 10), (11, 11))), "overwritten");
+        let mut moved = pair((5, 10), (4, 11));
+        moved[1].parent_id = 7;
+        assert!(check(moved));
+    }
+
+    #[test]
+    fn a_log_has_parted_from_its_database_if_one_changed_after_the_other_went() {
+        let check = |[log, database]: [DeletedEntry; 2]| has_parted(&log, &database);
+        assert!(!check(pair((5, 11), (6, 10))));
+        assert!(!check(pair((20, 11), (30, 10))), "still open");
+        assert!(check(pair((12, 13), (6, 10))), "a later database");
+        assert!(check(pair((5, 11), (30, 10))), "a hard link");
     }
 
     #[test]

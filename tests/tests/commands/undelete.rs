@@ -232,6 +232,24 @@ fn a_database_that_a_backup_has_replaced_comes_back_without_its_earlier_wal() {
 }
 
 #[test]
+fn a_wal_is_skipped_if_it_or_its_database_has_changed_after_the_other_went() {
+    let (cluster, dir) = start("fso");
+    let later_database = "rm d/a.db; sync d; sqlite3 d/a.db 'pragma journal_mode=wal; create table t(a)'; mv d/a.db new; rm -r d";
+    let hard_link =
+        "ln d/a.db link; rm d/a.db d/a.db-wal; sync d; sqlite3 link 'create table t(a)'; rmdir d";
+    for (n, script) in [later_database, hard_link].iter().enumerate() {
+        let dir = dir.join(n.to_string());
+        fs::create_dir_all(dir.join("d")).unwrap();
+        for name in ["d/a.db", "d/a.db-wal"] {
+            write_durably(&dir.join(name), b"").unwrap();
+        }
+        run(&dir, "sh", &["-ec", script]);
+        assert!(refusal(&cluster, &format!("/s3v/work/{n}/d")).contains("damage the database"));
+        assert!(dir.join("d/a.db").exists() && !dir.join("d/a.db-wal").exists());
+    }
+}
+
+#[test]
 fn a_relative_path_that_is_taken_for_an_address_gets_a_hint() {
     let (cluster, _) = start("fso");
     assert!(refusal(&cluster, "project/src/a").contains("give ./project/src/a"));
