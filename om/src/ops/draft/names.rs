@@ -21,9 +21,11 @@ use crate::state::content::etag;
 use crate::state::journal;
 use crate::state::namespace::markers;
 use crate::state::namespace::{
-    self, Slot, StoredInode, bucket_layout, drafts, kept_drafts, prefixes, unlink,
+    self, Slot, StoredInode, bucket_layout, drafts, kept_drafts, kept_files, prefixes, unlink,
+    versions,
 };
 use crate::state::target::Target;
+use crate::state::unfinished;
 use crate::store::layout_version::Feature;
 use crate::tables;
 
@@ -309,6 +311,7 @@ pub(crate) fn unlink(
         ));
     }
     forget_emptied(apply, root, name)?;
+    keep_draft(apply, root, &found.row)?;
     drafts::discard(apply, root, name, holders)?;
     kept_drafts::erase(apply, root, name)?;
     if let Some(object) = namespace::child(apply, root, name)? {
@@ -328,6 +331,23 @@ pub(crate) fn unlink(
         nlink: 0,
         parent: parent(apply, root, name)?,
     })
+}
+
+/// Precedes the removal of a file. If the bucket keeps it, it must keep the bytes that mounts show, such as the log of a running
+/// service. So a draft becomes the object, which no S3 client sees before the same command deletes it.
+fn keep_draft(apply: &mut Apply<'_>, root: &DirRef, row: &InodeRow) -> Result<()> {
+    let is_kept = !row.draft_key.is_empty()
+        && versions::setting(apply, root)?.is_none()
+        && kept_files::are_kept(apply, root)?;
+    // Mounts are about to show the old object instead of a damaged draft.
+    if !is_kept || (!row.has_only_grown && drafts::is_abandoned(apply, root, row)?) {
+        return Ok(());
+    }
+    let writer = unfinished::writer(apply, &InodeRef::of(*root, &row.draft_key, row))?;
+    let remover = std::mem::replace(&mut apply.acting_user, writer);
+    super::publish::publish(apply, root, &mut row.clone(), None, None)?;
+    apply.acting_user = remover;
+    Ok(())
 }
 
 /// Renames a file. A directory takes a RenamePrefix.
