@@ -120,16 +120,16 @@ fn logs_where(
 
 /// Whether SQLite or the user has discarded `log` before its database. Two deletions can have one time, but their ids are in order.
 ///
-/// The deletion of a rollback journal is a commit. `rm -r` takes `a.db` before `a.db-wal`, but the parallel requests of an S3 client
-/// can swap the two. So a WAL that went first comes back if it is newer than its database, or if that had rested and followed at once.
-/// Neither holds after a checkpoint at a close, or after Ann has copied a backup over `a.db` and removed the WAL.
+/// `rm -r` takes `a.db` before its log, but `rsync --delete` and the parallel requests of an S3 client can swap the two. So a log that
+/// went first comes back if the database had rested and followed at once, and so does a WAL that is newer than its database.
+/// Neither holds after a commit or a checkpoint, or after Ann has copied a backup over `a.db` and removed the WAL.
 fn is_spent(log: &DeletedEntry, database: &DeletedEntry) -> bool {
     let rest_ms = log.deleted_ms - database.arrival_ms.cast_signed();
-    let is_swapped =
-        database.deleted_ms - log.deleted_ms <= SWAP_MS && (rest_ms > SWAP_MS || has_writer(log));
-    let is_needed = log.path.ends_with(b"-wal")
-        && log.parent_id == database.parent_id
-        && (database.arrival_ms < log.arrival_ms || is_swapped);
+    let is_wal = log.path.ends_with(b"-wal");
+    let was_in_use = rest_ms > SWAP_MS || (is_wal && has_writer(log));
+    let is_swapped = was_in_use && database.deleted_ms - log.deleted_ms <= SWAP_MS;
+    let is_newer = is_wal && database.arrival_ms < log.arrival_ms;
+    let is_needed = log.parent_id == database.parent_id && (is_swapped || is_newer);
     log.id < database.id && !is_needed
 }
 
@@ -206,8 +206,12 @@ impl Objects {
     ) -> Result<()> {
         let mut safe = Vec::with_capacity(entries.len());
         let parted = logs_where(entries, has_parted);
+        let paired = logs_where(entries, |_, _| true);
         for entry in entries {
-            if !parted.contains(&entry.path) && !self.is_log_of_live_file(name, to, entry).await {
+            let is_paired = paired.contains(&entry.path);
+            if !parted.contains(&entry.path)
+                && !self.is_log_of_live_file(name, to, entry, is_paired).await
+            {
                 safe.push(entry.clone());
                 continue;
             }
@@ -240,17 +244,27 @@ impl Objects {
         Ok(())
     }
 
-    /// Whether `entry` is named like a log of SQLite whose database may exist, at its old or its new path.
-    async fn is_log_of_live_file(&self, name: KeyName<'_>, to: &str, entry: &DeletedEntry) -> bool {
+    /// Whether `entry` is named like a log of SQLite whose database may exist at its new path. The old path counts too,
+    /// unless the log `is_paired` with a database that comes back.
+    async fn is_log_of_live_file(
+        &self,
+        name: KeyName<'_>,
+        to: &str,
+        entry: &DeletedEntry,
+        is_paired: bool,
+    ) -> bool {
         let Some(database) = database_of(entry).filter(|_| !is_at(entry, name.key)) else {
             return false;
         };
         let old = String::from_utf8_lossy(database);
         let below = old.strip_prefix(name.key.trim_matches('/')).unwrap_or(&old);
         let new = format!("{}/{}", to.trim_matches('/'), below.trim_start_matches('/'));
-        for key in [Some(&*old), (!to.is_empty()).then_some(&*new)]
-            .into_iter()
-            .flatten()
+        for key in [
+            (to.is_empty() || !is_paired).then_some(&*old),
+            (!to.is_empty()).then_some(&*new),
+        ]
+        .into_iter()
+        .flatten()
         {
             let found = self.key_info(KeyName { key, ..name }).await;
             if found.map_or_else(|it| !it.is_not_found(), |it| it.is_file()) {
@@ -387,7 +401,8 @@ mod tests {
             ("travel-journal", 15, ""),
         ]);
         let all = DeletedFilter::default();
-        entries.iter_mut().for_each(|it| it.deleted_ms = 2000);
+        entries.iter_mut().for_each(|it| it.deleted_ms = 0);
+        entries[5].arrival_ms = 1;
         let named = all.choose("a.db-journal", entries[1..2].to_vec(), false);
         assert_eq!(ids(named), (vec![9], 0));
         assert_eq!(
@@ -405,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wal_that_went_first_is_spent_unless_it_is_newer_or_was_swapped() {
+    fn a_log_that_went_first_is_spent_unless_it_is_newer_or_was_swapped() {
         let check = |[log, database]: [DeletedEntry; 2]| is_spent(&log, &database);
         assert!(!check(pair((5, 10), (4, 40))), "newer");
         assert!(!check(pair((5, 10), (6, 11))), "swapped");
@@ -413,6 +428,12 @@ mod tests {
         assert!(check(pair((5, 10), (10, 11))), "closed");
         assert!(check(pair((5, 10), (6, 40))), "discarded");
         assert!(check(pair((5, 10), (11, 11))), "overwritten");
+        let journal = |mut pair: [DeletedEntry; 2]| {
+            pair[0].path = "a.db-journal".into();
+            check(pair)
+        };
+        assert!(!journal(pair((5, 10), (6, 11))), "hot");
+        assert!(journal(pair((10, 10), (9, 11))), "committed");
         let mut moved = pair((5, 10), (4, 11));
         moved[1].parent_id = 7;
         assert!(check(moved));

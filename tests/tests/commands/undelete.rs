@@ -250,6 +250,50 @@ fn a_wal_is_skipped_if_it_or_its_database_has_changed_after_the_other_went() {
 }
 
 #[test]
+fn a_file_that_is_being_written_comes_back_with_its_unpublished_bytes() {
+    for layout in ["fso", "obs"] {
+        let (cluster, dir) = start(layout);
+        fs::create_dir(dir.join("d")).unwrap();
+        write_durably(&dir.join("d/grown"), b"old ").unwrap();
+        let files = ["d/grown", "d/new"].map(|name| {
+            let mut options = fs::OpenOptions::new();
+            let mut file = options
+                .append(true)
+                .create(true)
+                .open(dir.join(name))
+                .unwrap();
+            file.write_all(b"line").unwrap();
+            file
+        });
+        // A read by another mount makes the writer commit, but not publish.
+        let other = cluster.mount_again();
+        assert_eq!(
+            fs::read(other.path().join("s3v/work/d/grown")).unwrap(),
+            b"old line"
+        );
+        assert_eq!(
+            fs::read(other.path().join("s3v/work/d/new")).unwrap(),
+            b"line"
+        );
+        fs::remove_dir_all(dir.join("d")).unwrap();
+        drop(files);
+        undelete(&cluster, "/s3v/work/d");
+        let found = ["grown", "new"].map(|it| cluster.sh(&format!("key cat s3v/work/d/{it}")));
+        assert_eq!(found, ["old line", "line"], "{layout}");
+    }
+}
+
+#[test]
+fn a_database_gets_its_wal_under_a_new_path_although_another_has_the_old_one() {
+    let (cluster, dir) = start("fso");
+    let script =
+        "mkdir d; echo 1 >d/a.db; echo 2 >d/a.db-wal; sync d/*; rm -r d; mkdir d; echo 3 >d/a.db";
+    run(&dir, "sh", &["-ec", script]);
+    undelete(&cluster, "/s3v/work/d --to /s3v/work/e");
+    assert_eq!(run(&dir, "cat", &["e/a.db", "e/a.db-wal"]), "1\n2\n");
+}
+
+#[test]
 fn a_relative_path_that_is_taken_for_an_address_gets_a_hint() {
     let (cluster, _) = start("fso");
     assert!(refusal(&cluster, "project/src/a").contains("give ./project/src/a"));
