@@ -284,6 +284,31 @@ fn a_file_that_is_being_written_comes_back_with_its_unpublished_bytes() {
 }
 
 #[test]
+fn a_rename_over_a_file_that_is_being_written_keeps_its_unpublished_bytes() {
+    for layout in ["fso", "obs"] {
+        let (cluster, dir) = start(layout);
+        let other = cluster.mount_again();
+        let far = other.path().join("s3v/work");
+        for (name, renamer) in [("near", &dir), ("far", &far)] {
+            write_durably(&dir.join(name), b"old ").unwrap();
+            write_durably(&renamer.join("next"), b"next").unwrap();
+            let mut file = File::options().append(true).open(dir.join(name)).unwrap();
+            file.write_all(b"line").unwrap();
+            assert_eq!(fs::read(far.join(name)).unwrap(), b"old line");
+            fs::rename(renamer.join("next"), renamer.join(name)).unwrap();
+            drop(file);
+            undelete(
+                &cluster,
+                &format!("/s3v/work/{name} --to /s3v/work/{name}.1"),
+            );
+            let found = ["", ".1"].map(|it| cluster.sh(&format!("key cat s3v/work/{name}{it}")));
+            assert_eq!(found, ["next", "old line"], "{layout} {name}");
+        }
+        cluster.succeed(&["admin", "fsck", "--deep", "/s3v/work"]);
+    }
+}
+
+#[test]
 fn a_database_gets_its_wal_under_a_new_path_although_another_has_the_old_one() {
     let (cluster, dir) = start("fso");
     let script =

@@ -311,7 +311,7 @@ pub(crate) fn unlink(
         ));
     }
     forget_emptied(apply, root, name)?;
-    keep_draft(apply, root, &found.row)?;
+    keep_draft(apply, root, &found.row, false)?;
     drafts::discard(apply, root, name, holders)?;
     kept_drafts::erase(apply, root, name)?;
     if let Some(object) = namespace::child(apply, root, name)? {
@@ -333,14 +333,20 @@ pub(crate) fn unlink(
     })
 }
 
-/// Precedes the removal of a file. If the bucket keeps it, it must keep the bytes that mounts show, such as the log of a running
-/// service. So a draft becomes the object, which no S3 client sees before the same command deletes it.
-fn keep_draft(apply: &mut Apply<'_>, root: &DirRef, row: &InodeRow) -> Result<()> {
+/// Precedes the removal or the replacement of a file. If the bucket keeps it, it must keep the bytes that mounts show, such as
+/// the log of a running service. So a draft becomes the object, which no S3 client sees before the same command removes it.
+/// If the object of the key `stays`, the draft is abandoned instead, so that it outlasts its writer.
+fn keep_draft(apply: &mut Apply<'_>, root: &DirRef, row: &InodeRow, stays: bool) -> Result<()> {
     let is_kept = !row.draft_key.is_empty()
         && versions::setting(apply, root)?.is_none()
         && kept_files::are_kept(apply, root)?;
     // Mounts are about to show the old object instead of a damaged draft.
     if !is_kept || (!row.has_only_grown && drafts::is_abandoned(apply, root, row)?) {
+        return Ok(());
+    }
+    if stays && let Some(mut record) = drafts::record(apply, root, &row.draft_key)? {
+        record.abandoned_ms = apply.time_ms().max(1);
+        drafts::put_record(apply, root, &row.draft_key, &record);
         return Ok(());
     }
     let writer = unfinished::writer(apply, &InodeRef::of(*root, &row.draft_key, row))?;
@@ -388,7 +394,6 @@ pub(crate) fn rename(
             // The crash of its writer must not leave the target without an object.
             super::publish::publish(apply, root, &mut source.clone(), None, None)?;
         }
-
         move_key(request, root, apply)?;
         prefixes::keep_parent(apply, root, from, apply.command.session)?;
     }
@@ -416,6 +421,14 @@ pub(crate) fn move_key(
     if request.no_replace && drafts::at(apply, root, to)?.is_some() {
         return Err(refuse::exists(to));
     }
+    let moves_object =
+        namespace::child(apply, root, from)?.is_some() && !drafts::is_displaced(apply, root, from)?;
+    // An abandoned target is set aside, which keeps it for longer.
+    if let Some(StoredInode { row, .. }) = drafts::at(apply, root, to)?
+        && !drafts::is_abandoned(apply, root, &row)?
+    {
+        keep_draft(apply, root, &row, !moves_object)?;
+    }
     let replaced = drafts::record(apply, root, to)?;
     // Any other writer than the caller may be dead.
     match replaced.is_some_and(|it| it.abandoned_ms == 0 && it.session == apply.command.session) {
@@ -423,8 +436,6 @@ pub(crate) fn move_key(
         false => kept_drafts::set_aside(apply, root, to, holders)?,
     }
     let draft = drafts::at(apply, root, from)?;
-    let moves_object =
-        namespace::child(apply, root, from)?.is_some() && !drafts::is_displaced(apply, root, from)?;
     if moves_object {
         inode::rename::move_entry(request, apply)?;
     }

@@ -271,6 +271,37 @@ fn s3_keeps_the_object_over_which_an_abandoned_file_is_renamed() {
 }
 
 #[test]
+fn undelete_keeps_a_removed_draft_and_one_that_an_abandoned_file_replaces() {
+    let fixture = Fixture::start();
+    let at = |key| fixture.root().join(key);
+    fixture.cluster.sh("bucket update s3v/bucket --undelete 1d");
+    fixture.put("log", b"old");
+    crash(&fixture, &["log", "source"], &[]);
+    await_drafts(&fixture, "log source");
+    fs::remove_file(at("log")).unwrap();
+    fixture.cluster.succeed(&["undelete", "/s3v/bucket/log"]);
+    assert_eq!(fixture.get("log").unwrap(), b"oldnew");
+
+    let writer = append(&at("log"), "er");
+    let other = fixture.cluster.mount_again();
+    let shown = fs::read(other.path().join("s3v/bucket/log"));
+    assert_eq!(shown.unwrap(), b"oldnewer");
+    fs::rename(at("source"), at("log")).unwrap();
+    drop(writer);
+    assert_eq!(fixture.get("log").unwrap(), b"oldnew");
+    assert_eq!(fs::read(at("log")).unwrap(), b"new");
+    drop(append(&at("log"), "er"));
+    await_drafts(&fixture, "log*");
+    fixture
+        .cluster
+        .sh("draft recover s3v/bucket/log --to log.1");
+    assert_eq!(fixture.get("log.1").unwrap(), b"oldnewer");
+    fixture
+        .cluster
+        .succeed(&["admin", "fsck", "--deep", "/s3v/bucket"]);
+}
+
+#[test]
 fn a_recursive_deletion_of_the_bucket_removes_files_that_are_being_written() {
     let fixture = Fixture::start();
     fixture.put("a/b/old", b"old");
