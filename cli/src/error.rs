@@ -4,7 +4,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use ozone_client::ClientError;
-use ozone_client::wire::om::Status;
 use ozone_common::config::{AddressError, ConfigError};
 
 /// Exit code for an invalid command line.
@@ -98,17 +97,6 @@ impl CliError {
         }
     }
 
-    /// Adds a remedy if `path`, which may be meant as a relative path in a mount, was taken for an address of a missing volume.
-    pub(crate) fn with_path_hint(self, path: &str) -> Self {
-        let is_relative = !path.starts_with(['/', '.']) && !path.contains("://");
-        match &self {
-            Self::Client(it) if is_relative && it.om_status() == Some(Status::VolumeNotFound) => {
-                Self::Failed(format!("{self}: for a path in a mount, give ./{path}"))
-            }
-            _ => self,
-        }
-    }
-
     /// Returns the full error, for `--verbose`.
     pub(crate) fn details(&self) -> String {
         format!("{self:?}")
@@ -144,6 +132,8 @@ fn local_line(path: &Path, source: &io::Error) -> String {
 
 #[cfg(test)]
 mod tests {
+    use ozone_client::wire::om::Status;
+
     use super::*;
 
     #[test]

@@ -17,6 +17,7 @@ use serde::Serialize;
 
 use crate::args::time::parse_time;
 use crate::error::{CliError, Result};
+use crate::mount_path::with_path_hint;
 use crate::output::{exit, print, print_stderr};
 use crate::shell::Shell;
 
@@ -61,7 +62,7 @@ fn parse_since(text: &str) -> Result<Since, &'static str> {
 pub fn run_history(args: HistoryArgs, config: &Config) -> LocalBoxFuture<'_, ExitCode> {
     Box::pin(async move {
         let outcome = request::begin("history", args.run(&Shell::new(config))).await;
-        exit(outcome.map_err(|error| error.with_path_hint(&args.path)))
+        exit(outcome.map_err(|error| with_path_hint(error, &args.path)))
     })
 }
 

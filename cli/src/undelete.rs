@@ -16,6 +16,7 @@ use serde::Serialize;
 use crate::args::address::Address;
 use crate::args::time::parse_time;
 use crate::error::{CliError, Result};
+use crate::mount_path::with_path_hint;
 use crate::output::json::Instant;
 use crate::output::progress::counter;
 use crate::output::table::of_json;
@@ -51,7 +52,7 @@ pub struct UndeleteArgs {
 pub fn run_undelete(args: UndeleteArgs, config: &Config) -> LocalBoxFuture<'_, ExitCode> {
     Box::pin(async move {
         let outcome = request::begin("undelete", args.run(&Shell::new(config))).await;
-        exit(outcome.map_err(|error| error.with_path_hint(&args.path)))
+        exit(outcome.map_err(|error| with_path_hint(error, &args.path)))
     })
 }
 

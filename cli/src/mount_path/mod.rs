@@ -54,10 +54,21 @@ pub async fn cluster_path(text: &str, client: &Client) -> Result<String> {
     }
 }
 
+/// Adds a remedy to `error` if `text`, which may be meant as a relative path in a mount, was taken for an address of a missing volume.
+pub(crate) fn with_path_hint(error: CliError, text: &str) -> CliError {
+    let is_relative = !may_be_path(text) && !text.contains("://");
+    match &error {
+        CliError::Client(it) if is_relative && it.om_status() == Some(Status::VolumeNotFound) => {
+            CliError::Failed(format!("{error}: for a path in a mount, give ./{text}"))
+        }
+        _ => error,
+    }
+}
+
 impl<'a> MountPath<'a> {
     /// Returns `None` for an address.
     pub async fn find(text: &'a str, syntax: Syntax) -> Option<Self> {
-        if !text.starts_with('/') && !is_dotted(text) {
+        if !may_be_path(text) {
             return None;
         }
         let table = Table::read().await;
@@ -218,6 +229,10 @@ impl<'a> MountPath<'a> {
 
 fn names_of(path: &str) -> impl Iterator<Item = &str> {
     path.split('/').filter(|name| !matches!(*name, "" | "."))
+}
+
+fn may_be_path(text: &str) -> bool {
+    text.starts_with('/') || is_dotted(text)
 }
 
 fn is_dotted(text: &str) -> bool {

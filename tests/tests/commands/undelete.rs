@@ -321,5 +321,8 @@ fn a_database_gets_its_wal_under_a_new_path_although_another_has_the_old_one() {
 #[test]
 fn a_relative_path_that_is_taken_for_an_address_gets_a_hint() {
     let (cluster, _) = start("fso");
-    assert!(refusal(&cluster, "project/src/a").contains("give ./project/src/a"));
+    for path in ["project/src/a", ".cache/src/a"] {
+        let said = refusal(&cluster, path);
+        assert!(said.contains(&format!("give ./{path}")), "{said}");
+    }
 }
