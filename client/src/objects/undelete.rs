@@ -76,9 +76,11 @@ impl DeletedFilter {
         let start_ms = self.since_ms.unwrap_or_else(|| start_of_latest(&entries));
         entries.retain(|it| has_new_path || !it.is_back);
         let all = entries.len();
-        let spent = logs_where(&entries, |log, database| {
-            database.deleted_ms < start_ms || is_spent(log, database)
-        });
+        let spent: HashSet<_> = logs_with_databases(&entries)
+            .into_iter()
+            .filter(|(log, database)| database.deleted_ms < start_ms || is_spent(log, database))
+            .map(|(log, _)| log.path.clone())
+            .collect();
         entries.retain(|it| it.deleted_ms >= start_ms);
         entries.retain(|it| is_at(it, path) || !spent.contains(&it.path));
         UndeleteChoice {
@@ -102,20 +104,15 @@ fn database_of(entry: &DeletedEntry) -> Option<&[u8]> {
     database.filter(|it| !entry.is_directory && !it.is_empty() && !it.ends_with(b"/"))
 }
 
-/// Returns the paths of the logs that meet a condition with their databases. `newest` has one entry for each path.
-fn logs_where(
-    newest: &[DeletedEntry],
-    condition: impl Fn(&DeletedEntry, &DeletedEntry) -> bool,
-) -> HashSet<Bytes> {
+/// Returns each log whose database is listed, with that database. `newest` has one entry for each path.
+fn logs_with_databases(newest: &[DeletedEntry]) -> Vec<(&DeletedEntry, &DeletedEntry)> {
     let logs = Vec::from_iter(newest.iter().filter_map(|it| Some((database_of(it)?, it))));
     let wanted: HashSet<_> = logs.iter().map(|(database, _)| *database).collect();
     let files = newest.iter().filter(|it| !it.is_directory);
     let files = files.filter(|it| wanted.contains(&it.path[..]));
     let databases: HashMap<_, _> = files.map(|it| (&it.path[..], it)).collect();
-    let found = logs
-        .iter()
-        .filter(|(path, log)| databases.get(path).is_some_and(|it| condition(log, it)));
-    found.map(|(_, log)| log.path.clone()).collect()
+    let pair = |(path, log)| Some((log, *databases.get(path)?));
+    logs.into_iter().filter_map(pair).collect()
 }
 
 /// Whether SQLite or the user has discarded `log` before its database. Two deletions can have one time, but their ids are in order.
@@ -205,11 +202,12 @@ impl Objects {
         mut report: impl FnMut(Progress) + Send,
     ) -> Result<()> {
         let mut safe = Vec::with_capacity(entries.len());
-        let parted = logs_where(entries, has_parted);
-        let paired = logs_where(entries, |_, _| true);
+        let pairs = logs_with_databases(entries).into_iter();
+        let databases: HashMap<_, _> = pairs.map(|(log, it)| (&log.path, it)).collect();
         for entry in entries {
-            let is_paired = paired.contains(&entry.path);
-            if !parted.contains(&entry.path)
+            let database = databases.get(&entry.path);
+            let is_paired = database.is_some();
+            if !database.is_some_and(|it| has_parted(entry, it))
                 && !self.is_log_of_live_file(name, to, entry, is_paired).await
             {
                 safe.push(entry.clone());
