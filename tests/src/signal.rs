@@ -70,6 +70,14 @@ pub fn server_of(process: u32) -> u32 {
     children.find(is_server).unwrap_or(process)
 }
 
+/// Returns the file `name` in `/proc` of all threads of a process, or nothing after its end.
+pub fn of_threads(process: u32, name: &str) -> String {
+    let listing = fs::read_dir(format!("/proc/{process}/task"));
+    let threads = listing.into_iter().flatten().flatten();
+    let texts = threads.filter_map(|it| fs::read_to_string(it.path().join(name)).ok());
+    texts.collect::<Vec<_>>().join(" ")
+}
+
 fn wait_while(is_pending: impl Fn() -> bool) -> nix::Result<()> {
     let deadline = Instant::now() + STOP_TIMEOUT;
     while is_pending() {

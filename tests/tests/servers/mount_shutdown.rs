@@ -10,6 +10,7 @@ use nix::sys::signal::Signal;
 use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::daemons::is_mounted;
 use ozone_tests::refused::assert_refused;
+use ozone_tests::signal::of_threads;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 
@@ -41,12 +42,7 @@ fn wait_for_mount_exit(daemons: &mut Daemons) -> ExitStatus {
 
 /// Succeeds if a thread of `process` called `name` is in uninterruptible sleep.
 fn is_stuck(process: u32, name: &str) -> Result<(), String> {
-    let threads = fs::read_dir(format!("/proc/{process}/task")).unwrap();
-    let mut stats = threads.flatten().map(|thread| {
-        let stat = fs::read_to_string(thread.path().join("stat"));
-        stat.unwrap_or_default()
-    });
-    match stats.any(|stat| stat.contains(&format!("({name}) D "))) {
+    match of_threads(process, "stat").contains(&format!("({name}) D ")) {
         true => Ok(()),
         false => Err(format!("no thread {name} waits")),
     }

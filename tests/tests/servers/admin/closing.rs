@@ -1,9 +1,9 @@
 //! The end of containers that were never written, and of pipelines.
 
-use std::fs;
 use std::io::{self, Write};
 
 use nix::fcntl::{FcntlArg, fcntl};
+use ozone_tests::signal::of_threads;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, Daemons};
 
@@ -53,10 +53,7 @@ fn closing_all_pipelines_succeeds_although_one_goes_after_the_listing() {
     let line = words("pipeline close --all");
     let mut command = cluster.command(&line).stdout(writer).spawn().unwrap();
     wait_for(TIMEOUT, || {
-        let threads = fs::read_dir(format!("/proc/{}/task", command.id())).unwrap();
-        let places =
-            threads.filter_map(|it| fs::read_to_string(it.ok()?.path().join("wchan")).ok());
-        let places = String::from_iter(places);
+        let places = of_threads(command.id(), "wchan");
         places.contains("pipe_write").then_some(()).ok_or(places)
     });
     admin(&cluster, &format!("pipeline close {id}"));

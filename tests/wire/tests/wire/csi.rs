@@ -26,6 +26,7 @@ use ozone_csi::wire::{
 use ozone_tests::cluster::binary;
 use ozone_tests::daemons::is_mounted;
 use ozone_tests::shell::errno;
+use ozone_tests::signal::of_threads;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 use tonic::transport::Channel;
@@ -412,7 +413,7 @@ async fn a_plugin_that_is_killed_while_it_waits_for_a_mount_has_a_successor() {
     stage(&mut node, &volume, &staging).await;
 
     cluster.signal(Signal::SIGSTOP);
-    let pid = plugin.child.id().cast_signed();
+    let pid = plugin.child.id();
     let waiting = tokio::task::spawn_blocking(move || {
         wait_for(PATIENCE, || {
             let all = family(pid);
@@ -427,7 +428,7 @@ async fn a_plugin_that_is_killed_while_it_waits_for_a_mount_has_a_successor() {
     };
     for process in processes {
         // A process may have followed its parent.
-        let _ = kill(Pid::from_raw(process), Signal::SIGKILL);
+        let _ = kill(Pid::from_raw(process.cast_signed()), Signal::SIGKILL);
     }
     cluster.signal(Signal::SIGCONT);
     wait_for(PATIENCE, || {
@@ -440,17 +441,8 @@ async fn a_plugin_that_is_killed_while_it_waits_for_a_mount_has_a_successor() {
     remove_volume(&mut node, &volume, &staging, &[]).await;
 }
 
-/// Returns a file in `/proc` of all threads of a process.
-fn of_threads(pid: i32, name: &str) -> String {
-    // The process may have exited.
-    let listing = fs::read_dir(format!("/proc/{pid}/task"));
-    let threads = listing.into_iter().flatten().flatten();
-    let texts = threads.filter_map(|it| fs::read_to_string(it.path().join(name)).ok());
-    texts.collect::<Vec<_>>().join(" ")
-}
-
 /// Returns a process and its descendants.
-fn family(pid: i32) -> Vec<i32> {
+fn family(pid: u32) -> Vec<u32> {
     let mut all = vec![pid];
     for child in of_threads(pid, "children").split_whitespace() {
         all.extend(family(child.parse().unwrap()));
