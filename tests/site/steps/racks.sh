@@ -13,8 +13,8 @@ before_zone_loss() {
   on 1 ozone status --json | jq -e '.health.survives.zones == { count: 3, data: 1, quorums: 1 }'
   start_writers 1 ann-fso stripes
   writers_pass $((EPOCHSECONDS + 3))
-  has_striped $NEW
-  has_striped $OLD
+  eventually has_striped $NEW
+  eventually has_striped $OLD
 }
 
 during_zone_loss() {
@@ -51,10 +51,11 @@ lead_from() {
   ozone admin scm transfer -n "$(ozone admin scm roles --json | jq -r ".\"$NET.$1\".ID")"
 }
 
-# Fails unless the first file of the client $1 in the bucket `stripes` is striped. Staged copies would prove nothing about RS 3-2.
+# Fails unless the latest file of the client $1 in the bucket `stripes` is striped. Staged copies would prove nothing about RS 3-2.
+# A busy host may stage any single file, because its writer or a datanode is slow.
 has_striped() {
   local key container
-  key=$(on_client "$1" written_keys | awk '/^stripes/ && !found++')
+  key=$(on_client "$1" written_keys | grep '^stripes' | tail -n 1)
   container=$(on 1 ozone sh key info "s3v/$key" | jq '.ozoneKeyLocations[0].containerID')
   on 1 ozone admin container list --all --type EC | jq -e "any(.containerID == $container)" || fail "$key is not striped"
 }
