@@ -309,6 +309,29 @@ fn a_rename_over_a_file_that_is_being_written_keeps_its_unpublished_bytes() {
 }
 
 #[test]
+fn the_removal_of_a_half_edited_file_keeps_its_intact_object_too() {
+    let (cluster, dir) = start("obs");
+    let other = cluster.mount_again();
+    let far = other.path().join("s3v/work");
+    for (name, script) in [("removed", "rm removed"), ("replaced", "mv next replaced")] {
+        write_durably(&dir.join(name), b"intact").unwrap();
+        write_durably(&far.join("next"), b"next").unwrap();
+        let mut file = File::options().write(true).open(dir.join(name)).unwrap();
+        file.write_all(b"ED").unwrap();
+        assert_eq!(fs::read(far.join(name)).unwrap(), b"EDtact");
+        run(&far, "sh", &["-c", script]);
+        drop(file);
+        let found = [1, 2].map(|copy| {
+            let path = format!("/s3v/work/{name}");
+            undelete(&cluster, &format!("{path} --to {path}.{copy}"));
+            cluster.sh(&format!("key cat {path}.{copy}"))
+        });
+        assert_eq!(found, ["EDtact", "intact"], "{name}");
+    }
+    cluster.succeed(&["admin", "fsck", "--deep", "/s3v/work"]);
+}
+
+#[test]
 fn a_database_gets_its_wal_under_a_new_path_although_another_has_the_old_one() {
     let (cluster, dir) = start("fso");
     let script =

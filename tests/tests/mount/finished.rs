@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use ozone_tests::s3::S3;
@@ -121,6 +122,38 @@ fn a_file_is_announced_for_its_writer_beside_a_reader_and_after_a_chmod() {
         ];
         await_writes(&cluster, layout, &fields, &expected);
     }
+}
+
+#[test]
+fn a_draft_that_another_mount_removes_was_created_by_its_writer() {
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let dir = bucket(&cluster, "obs");
+    cluster.sh("bucket update vol/obs --undelete 1d");
+    for open in [dir.parent().unwrap(), &dir] {
+        fs::set_permissions(open, fs::Permissions::from_mode(0o777)).unwrap();
+    }
+    let mut writer = Command::new("setpriv")
+        .args("--reuid=daemon --regid=daemon --clear-groups tee log".split(' '))
+        .current_dir(&dir)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .spawn()
+        .unwrap();
+    writer.stdin.as_ref().unwrap().write_all(b"line").unwrap();
+    let other = cluster.mount_again();
+    let log = other.path().join("vol/obs/log");
+    wait_for(TIMEOUT, || {
+        let found = fs::read_to_string(&log).map_err(|it| it.to_string())?;
+        (found == "line").then_some(()).ok_or(found)
+    });
+    fs::remove_file(log).unwrap();
+    writer.wait().unwrap();
+    let history = cluster.succeed(&["history", "--json", "/vol/obs/log"]);
+    let changes = Vec::from_iter(history.lines().map(|line| {
+        let entry: Value = serde_json::from_str(line).unwrap();
+        format!("{} {}", entry["operation"], entry["user"]).replace('"', "")
+    }));
+    assert_eq!(changes, ["create daemon", "delete root"]);
 }
 
 #[test]

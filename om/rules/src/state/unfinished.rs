@@ -41,9 +41,9 @@ fn key_of(apply: &Apply<'_>, file: &InodeRef, session: u64) -> Option<Unfinished
     ))
 }
 
-/// Returns the user whose changes of `file` the caller's session has not finished.
-pub fn writer(apply: &Apply<'_>, file: &InodeRef) -> Result<Option<String>> {
-    let Some(key) = key_of(apply, file, apply.command.session) else {
+/// Returns the user whose changes of `file` the session has not finished.
+pub fn writer(apply: &Apply<'_>, session: u64, file: &InodeRef) -> Result<Option<String>> {
+    let Some(key) = key_of(apply, file, session) else {
         return Ok(None);
     };
     Ok(tables::UNFINISHED.get(apply, &key)?.map(|it| it.user))

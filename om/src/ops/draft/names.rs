@@ -344,12 +344,20 @@ fn keep_draft(apply: &mut Apply<'_>, root: &DirRef, row: &InodeRow, stays: bool)
     if !is_kept || (!row.has_only_grown && drafts::is_abandoned(apply, root, row)?) {
         return Ok(());
     }
-    if stays && let Some(mut record) = drafts::record(apply, root, &row.draft_key)? {
+    let name = &row.draft_key;
+    let mut record =
+        drafts::record(apply, root, name)?.ok_or_else(|| refuse::stale(row.object_id))?;
+    if stays {
         record.abandoned_ms = apply.time_ms().max(1);
-        drafts::put_record(apply, root, &row.draft_key, &record);
+        drafts::put_record(apply, root, name, &record);
         return Ok(());
     }
-    let writer = unfinished::writer(apply, &InodeRef::of(*root, &row.draft_key, row))?;
+    if !row.has_only_grown {
+        // The writer may have died in the middle of an edit. As after a rewrite, the bucket keeps the old object too.
+        record.has_one_writer = true;
+        drafts::put_record(apply, root, name, &record);
+    }
+    let writer = unfinished::writer(apply, record.session, &InodeRef::of(*root, name, row))?;
     let remover = std::mem::replace(&mut apply.acting_user, writer);
     super::publish::publish(apply, root, &mut row.clone(), None, None)?;
     apply.acting_user = remover;

@@ -76,7 +76,7 @@ impl WriteOperation for PublishRequest {
         {
             let md5 = Some(&*self.md5).filter(|it| !it.is_empty() && self.md5_length == row.size);
             // A mount publishes in its own name.
-            apply.acting_user = unfinished::writer(apply, location)?;
+            apply.acting_user = unfinished::writer(apply, apply.command.session, location)?;
             publish(apply, root, &mut row, md5, self.holders.as_ref())?;
             // An fsync publishes too, so only the writer's close announces the object.
             if !self.is_reader {
