@@ -13,5 +13,5 @@ pub(crate) use self::edit::check_unused;
 pub(crate) use self::lapses::Lapses;
 pub(crate) use self::sync::{
     current_administrators, current_group_id, current_name, current_person, is_account_current,
-    record_use, renew_administrators, renewed_person, settle_acl_switch,
+    is_acl_switch_recorded, record_use, renew_administrators, renewed_person, settle_acl_switch,
 };

@@ -49,6 +49,13 @@ pub(crate) async fn record_use(access_id: String, proposer: &dyn Proposer) {
     }
 }
 
+/// Whether a follower checks rights if the leader does.
+///
+/// Suppose that om1 restarts with ACLs on, and is elected. Until it has recorded that, om2 would serve Ann's read unchecked.
+pub(crate) fn is_acl_switch_recorded(leader: &Leader) -> bool {
+    !leader.records_identities() || leader.enforces_acls() == leader.state.records_acls()
+}
+
 /// Whether a follower may rely on the recorded account of `user`.
 pub(crate) fn is_account_current(user: &str, leader: &Leader) -> bool {
     let age = leader.identities.age(user, leader.now());

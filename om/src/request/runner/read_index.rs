@@ -44,6 +44,9 @@ impl Runner {
         if !body.is_follower_read() {
             return Err(refuse::not_supported());
         }
+        if !identity::is_acl_switch_recorded(&self.leader) {
+            return Err(refuse::invalid("only the leader knows that ACLs are on"));
+        }
         if read
             .user_info
             .as_ref()
