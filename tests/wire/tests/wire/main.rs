@@ -14,6 +14,7 @@ mod doctor;
 mod encryption;
 mod expensive_requests;
 mod file_handles;
+mod follower_rights;
 mod fuzz;
 mod hadoop;
 mod hidden_names;
