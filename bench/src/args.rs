@@ -142,7 +142,7 @@ pub(crate) struct RunArgs {
     /// Number of small objects for 16 S3 clients; the single-client run uses an eighth as many, and the OMs four times as many
     #[arg(long, value_parser = clap::value_parser!(u32).range(16..))]
     objects: Option<u32>,
-    /// MinIO binary to run on the same disk, for comparison with the S3 gateway
+    /// MinIO binary to run on the same disk, for comparison with the S3 gateway, and as the source of an import beside rclone
     #[arg(long, value_name = "FILE")]
     pub(crate) minio: Option<PathBuf>,
     /// Size of the overwritten file in MiB

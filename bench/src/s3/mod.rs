@@ -4,6 +4,7 @@
 //! each round, so background load affects all of them. All stores use the same client.
 
 mod connection;
+mod imports;
 mod raw;
 mod settings;
 mod store;
@@ -112,6 +113,10 @@ pub(crate) fn run(dir: &Path, args: &RunArgs, sizes: &Sizes) -> Result<()> {
         }
     }
     println!("{table}\n{costs}");
+    if let Some(minio) = &minio {
+        let copies = imports::compare(&cluster, minio, &amounts, sizes.rounds, dir)?;
+        println!("{copies}");
+    }
     Ok(())
 }
 

@@ -72,7 +72,7 @@ impl Store {
         Self::open(self.name, self.bucket, self.s3.clone(), small, &[])
     }
 
-    fn in_bucket(
+    pub(super) fn in_bucket(
         name: &'static str,
         bucket: &'static str,
         s3: S3,

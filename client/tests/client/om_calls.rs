@@ -1,5 +1,6 @@
 //! OM calls: idempotent retries and leader failover.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
@@ -7,10 +8,25 @@ use bytes::Bytes;
 use ozone_client::objects::{KeyName, S3Key};
 use ozone_client::{Client, ClientConfig, ClientError};
 use ozone_common::caller::Caller;
+use ozone_common::clock::{Clock, ManualClock, SystemClock};
 use ozone_proto::om::{Status, Type};
 
 use crate::cluster::Cluster;
 use crate::om::FakeOm;
+
+/// Returns a clock that advances in steps on the thread of the fake OM. A stall of the machine uses up only one step of a deadline.
+fn stepping_clock() -> Arc<dyn Clock> {
+    const STEP: Duration = Duration::from_millis(2);
+    let clock = Arc::new(ManualClock::new(SystemClock::new().wall_ms()));
+    let advanced = clock.clone();
+    tokio::spawn(async move {
+        loop {
+            tokio::time::sleep(STEP).await;
+            advanced.advance(STEP);
+        }
+    });
+    clock
+}
 
 #[tokio::test]
 async fn a_client_refuses_a_session_of_an_older_layout() {
@@ -59,6 +75,7 @@ async fn a_put_with_unknown_outcome_is_retried_past_the_deadline() {
     let om = FakeOm::start().await;
     let mut config = ClientConfig::new(vec![om.address.clone()]);
     config.om_deadline = Duration::from_millis(200);
+    config.clock = stepping_clock();
     let client = Client::connect(config).await.unwrap();
     om.lose_replies.store(u64::MAX, SeqCst);
     let name = KeyName {
@@ -81,6 +98,7 @@ async fn a_busy_om_fails_an_s3_request_and_makes_a_command_wait_past_the_deadlin
     let om = FakeOm::start().await;
     let mut config = ClientConfig::new(vec![om.address.clone()]);
     config.om_deadline = Duration::from_millis(500);
+    config.clock = stepping_clock();
     let client = Client::connect(config).await.unwrap();
     *om.status.lock() = Some(Status::Busy.into());
     let lookup = Box::pin(client.objects().bucket_properties("vol", "bucket"));

@@ -72,13 +72,13 @@ async fn reads_wait_for_replicas_that_replay_their_log() {
 
 #[tokio::test]
 async fn a_block_that_every_replica_has_lost_is_an_error_at_once() {
-    let cluster = Cluster::start(&[3]).await;
+    let cluster = Cluster::with(&[3], |config| config.data_deadline = WAIT_TIMEOUT * 2).await;
     cluster.store(&data(MIB)).await;
     let reader = cluster.reader();
     for node in &cluster.nodes {
         node.delete_blocks();
     }
-    let reading = tokio::time::timeout(Duration::from_secs(5), reader.read(0, 4096));
+    let reading = tokio::time::timeout(WAIT_TIMEOUT, reader.read(0, 4096));
     let error = reading.await.unwrap().unwrap_err();
     assert!(matches!(error, ClientError::Lost { .. }), "{error}");
 }

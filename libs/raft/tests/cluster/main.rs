@@ -338,17 +338,19 @@ async fn concurrent_proposals_share_fsyncs() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_member_leads_without_an_election_timeout() {
     let mut single = Single::new();
-    // Far longer than even a slow disk needs.
-    let election = Duration::from_secs(60);
+    // A member that waits for any part of these never leads during the test.
+    let election = Duration::from_hours(24);
     single.config.options.lease = election * 2;
     single.config.options.election_timeout = election * 3;
     for reopened in [false, true] {
-        let start = Instant::now();
-        let group = single.open().await;
-        group.wait_for_leader(election / 2).await.unwrap();
-        group.propose("k=1".into()).await.unwrap();
-        let took = start.elapsed();
-        assert!(took < election / 2, "{took:?}, reopened: {reopened}");
+        let first_write = async {
+            let group = single.open().await;
+            group.wait_for_leader(election).await.unwrap();
+            group.propose("k=1".into()).await.unwrap();
+            group
+        };
+        let group = tokio::time::timeout(TIMEOUT, first_write).await;
+        let group = group.unwrap_or_else(|_| panic!("no write, reopened: {reopened}"));
         single
             .host
             .close_group(group.id(), CloseMode::Pause)

@@ -75,6 +75,15 @@ fn space(dir: &Path) -> u64 {
     by_inode.values().sum()
 }
 
+/// Returns the median number of files in the checkpoints of the last window.
+fn median_files(om: &Om, dir: &Path) -> usize {
+    let files = |row| RealDisk.list(&checkpoint_dir(dir, row)).unwrap().len();
+    let rows = all_snapshots(om);
+    let mut counts = Vec::from_iter(rows.iter().rev().take(WINDOW).map(files));
+    counts.sort_unstable();
+    counts[WINDOW / 2]
+}
+
 fn other_bucket(om: &mut Om, root: DirRef) -> DirRef {
     let volume = namespace::inside_volume(root.volume_id);
     let bucket = id(&om.create(volume, "bucket2", InodeKind::Directory));
@@ -101,7 +110,8 @@ fn snapshot(om: &mut Om, n: usize) -> Duration {
     started.elapsed()
 }
 
-/// `make soak` sets `SNAPSHOTS=5000`. Only such a run compares times, and with the hundredth instead of the fiftieth.
+/// `make soak` sets `SNAPSHOTS=5000`. Only such a run compares with the hundredth instead of the fiftieth, and also the
+/// files that a snapshot must link. `ozone-bench --only growth` compares times.
 #[test]
 fn under_churn_the_last_snapshot_costs_at_most_twice_the_hundredth() {
     let count: usize = std::env::var("SNAPSHOTS").map_or(100, |text| text.parse().unwrap());
@@ -127,15 +137,16 @@ fn under_churn_the_last_snapshot_costs_at_most_twice_the_hundredth() {
             om.purge();
             times.push(snapshot(&mut om, n));
         }
+        let before = before.map(|bytes| (bytes, median_files(&om, dir.path())));
         run_defragmenter(&om);
-        if let Some(before) = before {
+        if let Some((before, files)) = before {
             times.sort();
             let (time, bytes) = (
                 times[WINDOW / 2],
                 (space(dir.path()) - before) / WINDOW as u64,
             );
-            println!("snapshot {end}: {time:?}, {bytes} bytes");
-            costs.push((time, bytes, tree(&*om.state.store().unwrap(), root), end));
+            println!("snapshot {end}: {time:?}, {files} files, {bytes} bytes");
+            costs.push((files, bytes, tree(&*om.state.store().unwrap(), root), end));
         }
     }
     let (early, last) = (&costs[0], &costs[1]);
