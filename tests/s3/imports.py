@@ -1,4 +1,6 @@
-"""Imports from the cluster's own gateway, through a proxy that watches and disturbs them."""
+"""Imports from the cluster's own gateway, through a proxy that watches and disturbs them.
+
+The first argument of a scenario is the suffix that makes a name unique on a shared cluster."""
 
 import datetime
 import json
@@ -15,13 +17,18 @@ source = Source(proxy.url)
 CUSTOMER = dict(SSECustomerAlgorithm="AES256", SSECustomerKey="k" * 32)
 
 
+def unique(name):
+    return name + MORE[0]
+
+
 def put(bucket, key, body=b"text", **options):
     return new.put_object(Bucket=bucket, Key=key, Body=body, **options).get("VersionId")
 
 
 def passes():
-    ozone("sh", "bucket", "create", "--layout", "fso", "s3v/tree")
-    for old, target in ("old", "flat"), ("older", "tree"):
+    older, fso, bare = map(unique, ("older", "tree", "bare"))
+    ozone("sh", "bucket", "create", "--layout", "fso", f"s3v/{fso}")
+    for old, target in (unique("old"), unique("flat")), (older, fso):
         ozone("sh", "bucket", "create", "--layout", "obs", f"s3v/{old}")
         for key in "same", "replaced", "tagged", "gone/deep/file", "dir/file", "vanishes", "file":
             put(old, key)
@@ -51,84 +58,85 @@ def passes():
             new.delete_object(Bucket=target, Key=key)
         source.fail(old, target, naming=["has had its last pass"])
 
-    ozone("sh", "bucket", "create", "--layout", "fso", "s3v/bare")
-    put("older", "described/", b"", Metadata={"team": "red"})
-    source.fail("older", "bare", LAST, naming=["described/", "keeps no metadata"])
-    assert source.run("older", "bare", LAST, "--waive", "settings")["writable"]
+    ozone("sh", "bucket", "create", "--layout", "fso", f"s3v/{bare}")
+    put(older, "described/", b"", Metadata={"team": "red"})
+    source.fail(older, bare, LAST, naming=["described/", "keeps no metadata"])
+    assert source.run(older, bare, LAST, "--waive", "settings")["writable"]
 
 
 def protections():
-    new.create_bucket(Bucket="old", ObjectLockEnabledForBucket=True)
+    old, target, mirrored, plain, unchecked = map(unique, ("old", "new", "mirrored", "plain", "unchecked"))
+    new.create_bucket(Bucket=old, ObjectLockEnabledForBucket=True)
     later = lambda days: datetime.datetime.now(datetime.timezone.utc).replace(microsecond=0) + datetime.timedelta(days)
-    ids = [put("old", "report", b"%d" % it, Metadata={"mtime": "7"}) for it in range(3)]
-    put("old", "deleted")
-    marker = new.delete_object(Bucket="old", Key="deleted")["VersionId"]
-    retained = put("old", "retained", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=later(1))
-    governed = put("old", "governed", ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=later(1))
-    held = put("old", "held", ObjectLockLegalHoldStatus="ON")
-    put("old", "encrypted", ServerSideEncryption="AES256")
-    put("old", "named", ServerSideEncryption="aws:kms")
-    upload(new, "old", "parts", [5 * MIB, 6 * MIB, 1], ChecksumAlgorithm="SHA256")
+    ids = [put(old, "report", b"%d" % it, Metadata={"mtime": "7"}) for it in range(3)]
+    put(old, "deleted")
+    marker = new.delete_object(Bucket=old, Key="deleted")["VersionId"]
+    retained = put(old, "retained", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=later(1))
+    governed = put(old, "governed", ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=later(1))
+    held = put(old, "held", ObjectLockLegalHoldStatus="ON")
+    put(old, "encrypted", ServerSideEncryption="AES256")
+    put(old, "named", ServerSideEncryption="aws:kms")
+    upload(new, old, "parts", [5 * MIB, 6 * MIB, 1], ChecksumAlgorithm="SHA256")
     rule = {"ID": "old", "Status": "Enabled", "Filter": {"And": {"Prefix": "tmp/", "Tags": [{"Key": "a", "Value": "b"}]}},
             "Expiration": {"Days": 3}, "NoncurrentVersionExpiration": {"NoncurrentDays": 2, "NewerNoncurrentVersions": 1}}
     moving = dict(rule, Transitions=[{"Days": 1, "StorageClass": "DISK"}])
-    new.put_bucket_lifecycle_configuration(Bucket="old", LifecycleConfiguration={"Rules": [moving]})
-    new.put_bucket_cors(Bucket="old", CORSConfiguration={"CORSRules": [{"AllowedOrigins": ["*"], "AllowedMethods": ["GET"]}]})
-    new.put_bucket_tagging(Bucket="old", Tagging={"TagSet": [{"Key": "team", "Value": "red"}]})
+    new.put_bucket_lifecycle_configuration(Bucket=old, LifecycleConfiguration={"Rules": [moving]})
+    new.put_bucket_cors(Bucket=old, CORSConfiguration={"CORSRules": [{"AllowedOrigins": ["*"], "AllowedMethods": ["GET"]}]})
+    new.put_bucket_tagging(Bucket=old, Tagging={"TagSet": [{"Key": "team", "Value": "red"}]})
 
     def set_policy(principal):
-        statement = {"Effect": "Allow", "Principal": principal, "Action": "s3:GetObject", "Resource": "arn:aws:s3:::old/public/*"}
-        new.put_bucket_policy(Bucket="old", Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+        statement = {"Effect": "Allow", "Principal": principal, "Action": "s3:GetObject", "Resource": f"arn:aws:s3:::{old}/public/*"}
+        new.put_bucket_policy(Bucket=old, Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
 
     set_policy({"AWS": "arn:aws:iam:::user/daemon"})
-    source.fail("old", "new", naming=["Transition", "names users", "--waive lifecycle,policy"])
-    refused(404, "404", new.head_bucket, Bucket="new")
+    source.fail(old, target, naming=["Transition", "names users", "--waive lifecycle,policy"])
+    refused(404, "404", new.head_bucket, Bucket=target)
     set_policy("*")
-    new.put_bucket_lifecycle_configuration(Bucket="old", LifecycleConfiguration={"Rules": [rule]})
-    source.fail("old", "new", "--waive", "versions", naming=["--waive locks"])
-    assert source.run("old", "new")["unverified"] == 0
-    assert_equal(new, "old", "new")
+    new.put_bucket_lifecycle_configuration(Bucket=old, LifecycleConfiguration={"Rules": [rule]})
+    source.fail(old, target, "--waive", "versions", naming=["--waive locks"])
+    assert source.run(old, target)["unverified"] == 0
+    assert_equal(new, old, target)
 
     # None of the first three changes shows in a listing.
-    new.put_object_retention(Bucket="old", Key="retained", Retention={"Mode": "COMPLIANCE", "RetainUntilDate": later(2)})
-    new.put_object_legal_hold(Bucket="old", Key="report", VersionId=ids[0], LegalHold={"Status": "ON"})
-    new.put_object_legal_hold(Bucket="old", Key="held", LegalHold={"Status": "OFF"})
-    new.delete_object(Bucket="old", Key="governed", VersionId=governed, BypassGovernanceRetention=True)
+    new.put_object_retention(Bucket=old, Key="retained", Retention={"Mode": "COMPLIANCE", "RetainUntilDate": later(2)})
+    new.put_object_legal_hold(Bucket=old, Key="report", VersionId=ids[0], LegalHold={"Status": "ON"})
+    new.put_object_legal_hold(Bucket=old, Key="held", LegalHold={"Status": "OFF"})
+    new.delete_object(Bucket=old, Key="governed", VersionId=governed, BypassGovernanceRetention=True)
     for key, version in ("held", held), ("deleted", marker), ("report", ids[2]):
-        new.delete_object(Bucket="old", Key=key, VersionId=version)
-    figures = source.run("old", "new", LAST)
+        new.delete_object(Bucket=old, Key=key, VersionId=version)
+    figures = source.run(old, target, LAST)
     assert (figures["bytes"], figures["removed"]) == (0, 4), figures
-    assert_equal(new, "old", "new")
+    assert_equal(new, old, target)
 
     for get in ("lifecycle_configuration", "cors", "tagging", "versioning"):
-        old, copy = ({**getattr(new, f"get_bucket_{get}")(Bucket=it), "ResponseMetadata": None} for it in ("old", "new"))
-        assert old == copy, (old, copy)
-    assert "arn:aws:s3:::new/public/*" in new.get_bucket_policy(Bucket="new")["Policy"]
-    assert len(read(new, "new", "parts", PartNumber=2)) == 6 * MIB
-    old, copy = (new.head_object(Bucket=it, Key="parts", ChecksumMode="ENABLED")["ChecksumSHA256"] for it in ("old", "new"))
-    assert old == copy
-    refused(403, "AccessDenied", new.delete_object, Bucket="new", Key="retained", VersionId=retained)
+        original, copy = ({**getattr(new, f"get_bucket_{get}")(Bucket=it), "ResponseMetadata": None} for it in (old, target))
+        assert original == copy, (original, copy)
+    assert f"arn:aws:s3:::{target}/public/*" in new.get_bucket_policy(Bucket=target)["Policy"]
+    assert len(read(new, target, "parts", PartNumber=2)) == 6 * MIB
+    original, copy = (new.head_object(Bucket=it, Key="parts", ChecksumMode="ENABLED")["ChecksumSHA256"] for it in (old, target))
+    assert original == copy
+    refused(403, "AccessDenied", new.delete_object, Bucket=target, Key="retained", VersionId=retained)
 
     # The ids outlast a mirror of the bucket.
-    ozone("mirror", "run", "s3v/new", "s3v/mirrored")
-    assert state(new, "mirrored") == state(new, "new")
+    ozone("mirror", "run", f"s3v/{target}", f"s3v/{mirrored}")
+    assert state(new, mirrored) == state(new, target)
 
-    source.run("old", "plain", "--waive", "versions,locks,encryption")
-    source.fail("old", "plain", LAST, "--waive", "versions,locks", naming=["a pass with --waive encryption"])
-    source.run("old", "plain", LAST, "--waive", "versions,locks,encryption")
-    assert keys(new, "plain") == keys(new, "old")
-    head = new.head_object(Bucket="plain", Key="named")
+    source.run(old, plain, "--waive", "versions,locks,encryption")
+    source.fail(old, plain, LAST, "--waive", "versions,locks", naming=["a pass with --waive encryption"])
+    source.run(old, plain, LAST, "--waive", "versions,locks,encryption")
+    assert keys(new, plain) == keys(new, old)
+    head = new.head_object(Bucket=plain, Key="named")
     assert "ServerSideEncryption" not in head and "-" in head["ETag"], head
 
-    files = sum("Body" in it for it in state(new, "old").values())
-    assert source.run("old", "unchecked", "--waive", "digests")["unverified"] == files
-    source.fail("old", "unchecked", LAST, naming=["a pass with --waive digests"])
-    figures = source.run("old", "unchecked", LAST, "--waive", "digests")
+    files = sum("Body" in it for it in state(new, old).values())
+    assert source.run(old, unchecked, "--waive", "digests")["unverified"] == files
+    source.fail(old, unchecked, LAST, naming=["a pass with --waive digests"])
+    figures = source.run(old, unchecked, LAST, "--waive", "digests")
     assert (figures["bytes"], figures["unverified"]) == (0, files), figures
 
 
 def damage():
-    for old, status in ("old", None), ("versioned", "Enabled"):
+    for old, status in (unique("old"), None), (unique("versioned"), "Enabled"):
         target = old + "-copy"
         ozone("sh", "bucket", "create", "--layout", "obs", f"s3v/{old}")
         if status:
@@ -177,31 +185,33 @@ def target():
 
 
 def readers():
-    new.create_bucket(Bucket="old")
-    put("old", "payroll")
-    for bucket in "policy", "prefix", "listed":
+    old, policy, prefix, listed, link, foreign = map(unique, ("old", "policy", "prefix", "listed", "link", "foreign"))
+    new.create_bucket(Bucket=old)
+    put(old, "payroll")
+    for bucket in policy, prefix, listed:
         ozone("sh", "bucket", "create", "--layout", "obs", f"s3v/{bucket}")
-    statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::policy/*"}
-    new.put_bucket_policy(Bucket="policy", Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
-    ozone("sh", "prefix", "addacl", "-a", "user:daemon:r", "s3v/prefix/pay/")
-    ozone("sh", "bucket", "addacl", "-a", "user:daemon:rl", "s3v/listed")
-    ozone("sh", "volume", "create", "--user", "daemon", "foreign")
-    ozone("sh", "bucket", "create", "--layout", "obs", "--user", "root", "foreign/bucket")
-    ozone("sh", "bucket", "link", "foreign/bucket", "s3v/link")
-    for bucket, reason in ("policy", "has a policy"), ("prefix", "prefix ACLs"), ("listed", "has an ACL"), ("link", "volume of daemon"):
-        source.fail("old", bucket, "--waive", "policy", naming=[reason, "--waive volume"])
+    statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": f"arn:aws:s3:::{policy}/*"}
+    new.put_bucket_policy(Bucket=policy, Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    ozone("sh", "prefix", "addacl", "-a", "user:daemon:r", f"s3v/{prefix}/pay/")
+    ozone("sh", "bucket", "addacl", "-a", "user:daemon:rl", f"s3v/{listed}")
+    ozone("sh", "volume", "create", "--user", "daemon", foreign)
+    ozone("sh", "bucket", "create", "--layout", "obs", "--user", "root", f"{foreign}/bucket")
+    ozone("sh", "bucket", "link", f"{foreign}/bucket", f"s3v/{link}")
+    for bucket, reason in (policy, "has a policy"), (prefix, "prefix ACLs"), (listed, "has an ACL"), (link, "volume of daemon"):
+        source.fail(old, bucket, "--waive", "policy", naming=[reason, "--waive volume"])
         assert keys(new, bucket) == []
-        source.run("old", bucket, "--waive", "policy,volume")
+        source.run(old, bucket, "--waive", "policy,volume")
         assert keys(new, bucket) == ["payroll"]
 
 
 def tree():
     guide = (pathlib.Path(__file__).parents[2] / "docs/guide/moving-a-tree.md").read_text()
     copy, compare = (line.strip() for line in guide.splitlines() if line.strip().startswith("rsync "))
-    ozone("sh", "bucket", "create", "--layout", "fso", "s3v/projects")
+    projects = unique("projects")
+    ozone("sh", "bucket", "create", "--layout", "fso", f"s3v/{projects}")
     with tempfile.TemporaryDirectory() as old:
         def shell(line):
-            line = line.replace("/srv/projects", old).replace("/mnt/ozone/vol", f"{MORE[0]}/s3v")
+            line = line.replace("/srv/projects", old).replace("/mnt/ozone/vol/projects", f"{MORE[1]}/s3v/{projects}")
             return subprocess.run(["bash", "-ec", line], cwd=old, check=True, stdout=subprocess.PIPE, text=True).stdout
 
         shell("mkdir -m 2750 team; echo text >team/file; ln team/file link; ln -s team/file symlink; truncate -s 9M holes; touch gone")
@@ -210,9 +220,9 @@ def tree():
         assert shell(compare)
         shell(copy)
         assert shell(compare) == ""
-    assert read(new, "projects", "team/file") == b"text\nmore\n"
+    assert read(new, projects, "team/file") == b"text\nmore\n"
 
 
 # The first bucket creates the volume.
-new.create_bucket(Bucket="first")
+new.create_bucket(Bucket=unique("first"))
 globals()[SCENARIO]()

@@ -1,11 +1,14 @@
-"""Bucket settings that Terraform writes and reads back."""
+"""Bucket settings that Terraform writes and reads back. The argument names a new bucket."""
+
+import sys
 
 from common import client, refused, send, signed
 
 s3 = client()
-BUCKET = {"Bucket": "settings"}
+NAME = sys.argv[1]
+BUCKET = {"Bucket": NAME}
 KEY = {"Key": "k", "SSECustomerAlgorithm": "AES256", "SSECustomerKey": "k" * 32, **BUCKET}
-TARGET = "/settings?encryption"
+TARGET = f"/{NAME}?encryption"
 
 
 def block(kind):
@@ -27,7 +30,7 @@ def blocked_customer_keys_only_read():
     refused(403, "AccessDenied", s3.put_object, **KEY)
     refused(403, "AccessDenied", s3.create_multipart_upload, **KEY)
     refused(403, "AccessDenied", s3.complete_multipart_upload, MultipartUpload={"Parts": parts}, **upload)
-    source = {"CopySource": "settings/k", "CopySourceSSECustomerAlgorithm": "AES256", "CopySourceSSECustomerKey": "k" * 32}
+    source = {"CopySource": f"{NAME}/k", "CopySourceSSECustomerAlgorithm": "AES256", "CopySourceSSECustomerKey": "k" * 32}
     for key in ["k", "copy"]:
         refused(403, "AccessDenied", s3.copy_object, MetadataDirective="REPLACE", **source, **KEY | {"Key": key})
     s3.copy_object(Key="copy", **source, **BUCKET)

@@ -1,12 +1,16 @@
-//! A cluster that concurrent tests share. It runs as long as any of them uses it.
+//! A bucket on a shared cluster.
 
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use crate::Cluster;
 use crate::cluster::SecondMount;
-use crate::{Cluster, ClusterOptions};
 
-static SHARED: Mutex<Weak<Cluster>> = Mutex::new(Weak::new());
+thread_local! {
+    /// All buckets of one test are on the same cluster.
+    static SHARED: RefCell<Weak<Cluster>> = const { RefCell::new(Weak::new()) };
+}
 
 /// One test's bucket in the shared cluster.
 pub struct Bucket {
@@ -17,10 +21,10 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// Creates the bucket `name`, and starts the shared cluster if needed.
+    /// Creates the bucket `name` in the [volume](Cluster::volume) of this test.
     pub fn new(name: &str) -> Self {
         let cluster = shared();
-        let path = cluster.bucket("shared", name);
+        let path = cluster.bucket(&cluster.volume(), name);
         Self {
             path,
             name: name.to_owned(),
@@ -43,7 +47,7 @@ impl Bucket {
     /// A second bucket of the same volume, on the same mount.
     pub fn sibling(&self) -> PathBuf {
         let name = format!("{}-sibling", self.name);
-        self.cluster.bucket("shared", &name);
+        self.cluster.bucket(&self.cluster.volume(), &name);
         self.path.with_file_name(name)
     }
 
@@ -54,7 +58,7 @@ impl Bucket {
 
     /// `volume/bucket`.
     pub fn address(&self) -> String {
-        format!("shared/{}", self.name)
+        format!("{}/{}", self.cluster.volume(), self.name)
     }
 
     /// The bucket's path in the mount.
@@ -69,11 +73,11 @@ impl Bucket {
 }
 
 fn shared() -> Arc<Cluster> {
-    let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(cluster) = shared.upgrade() {
-        return cluster;
-    }
-    let cluster = Arc::new(Cluster::start(ClusterOptions::default()));
-    *shared = Arc::downgrade(&cluster);
-    cluster
+    SHARED.with_borrow_mut(|shared| {
+        let cluster = shared
+            .upgrade()
+            .unwrap_or_else(|| Arc::new(Cluster::shared()));
+        *shared = Arc::downgrade(&cluster);
+        cluster
+    })
 }

@@ -84,15 +84,16 @@ fn a_link_resolves_to_its_source_in_every_interface() {
 
 #[test]
 fn link_info_matches_apache_ozone() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    cluster.sh("volume create vol");
-    cluster.sh("bucket create vol/source");
-    cluster.sh("bucket link vol/source vol/link");
-    let info = cluster.sh("bucket info vol/link");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    cluster.sh(&format!("volume create {vol}"));
+    cluster.sh(&format!("bucket create {vol}/source"));
+    cluster.sh(&format!("bucket link {vol}/source {vol}/link"));
+    let info = cluster.sh(&format!("bucket info {vol}/link"));
     for field in [
-        r#""volumeName" : "vol""#,
+        &*format!(r#""volumeName" : "{vol}""#),
         r#""name" : "link""#,
-        r#""sourceVolume" : "vol""#,
+        &format!(r#""sourceVolume" : "{vol}""#),
         r#""sourceBucket" : "source""#,
         r#""creationTime""#,
         r#""modificationTime""#,
@@ -101,27 +102,34 @@ fn link_info_matches_apache_ozone() {
         assert!(info.contains(field), "{field}: {info}");
     }
     assert!(!info.contains("metadata"), "{info}");
-    assert!(cluster.sh("bucket list vol").contains(r#""name" : "link""#));
+    assert!(
+        cluster
+            .sh(&format!("bucket list {vol}"))
+            .contains(r#""name" : "link""#)
+    );
     let mount = cluster.mountpoint();
-    let target = fs::read_link(mount.join("vol/link")).unwrap();
-    assert_eq!(target.to_str(), Some("../vol/source"));
-    for line in ["bucket link vol/other vol/link", "bucket create vol/link"] {
+    let target = fs::read_link(mount.join(format!("{vol}/link"))).unwrap();
+    assert_eq!(target.to_str(), Some(&*format!("../{vol}/source")));
+    for line in [
+        format!("bucket link {vol}/other {vol}/link"),
+        format!("bucket create {vol}/link"),
+    ] {
         assert!(
-            cluster.sh_refused(line).contains("BUCKET_ALREADY_EXISTS"),
+            cluster.sh_refused(&line).contains("BUCKET_ALREADY_EXISTS"),
             "{line}"
         );
     }
-    let taken = cluster.sh_refused("bucket link vol/link vol/source");
+    let taken = cluster.sh_refused(&format!("bucket link {vol}/link {vol}/source"));
     assert!(taken.contains("BUCKET_ALREADY_EXISTS"), "{taken}");
-    let bad = cluster.sh_refused("bucket link vol/source vol/Bad_Name");
+    let bad = cluster.sh_refused(&format!("bucket link {vol}/source {vol}/Bad_Name"));
     assert!(bad.contains("INVALID_BUCKET_NAME"), "{bad}");
-    fs::remove_file(mount.join("vol/link")).unwrap();
+    fs::remove_file(mount.join(format!("{vol}/link"))).unwrap();
     assert!(
         cluster
-            .sh_refused("bucket info vol/link")
+            .sh_refused(&format!("bucket info {vol}/link"))
             .contains("BUCKET_NOT_FOUND")
     );
-    cluster.sh("bucket info vol/source");
+    cluster.sh(&format!("bucket info {vol}/source"));
 }
 
 #[test]
@@ -146,24 +154,25 @@ fn a_link_cycle_is_detected_on_use() {
 
 #[test]
 fn snapshot_reads_follow_the_current_link_target() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    cluster.sh("volume create s3v");
-    cluster.sh("volume create data");
+    let cluster = Cluster::shared();
+    let [data, link] = ["data", "link"].map(|name| cluster.unique(name));
+    cluster.sh(&format!("volume create {data}"));
     let s3 = S3::of(&cluster, "bilbo");
     for bucket in ["aaa", "bbb"] {
-        cluster.sh(&format!("bucket create -l fso data/{bucket}"));
-        let file = cluster.mountpoint().join("data").join(bucket).join("f");
+        cluster.sh(&format!("bucket create -l fso {data}/{bucket}"));
+        let file = cluster.mountpoint().join(&data).join(bucket).join("f");
         fs::write(file, bucket).unwrap();
     }
-    cluster.sh("bucket link data/aaa s3v/link");
-    cluster.sh("snapshot create data/aaa s01");
-    cluster.sh("snapshot create data/bbb s01");
+    cluster.sh(&format!("bucket link {data}/aaa s3v/{link}"));
+    cluster.sh(&format!("snapshot create {data}/aaa s01"));
+    cluster.sh(&format!("snapshot create {data}/bbb s01"));
     for bucket in ["aaa", "bbb"] {
-        cluster.sh("bucket delete s3v/link");
-        cluster.sh(&format!("bucket link data/{bucket} s3v/link"));
+        cluster.sh(&format!("bucket delete s3v/{link}"));
+        cluster.sh(&format!("bucket link {data}/{bucket} s3v/{link}"));
         // This link is newer than the snapshots, so their checkpoints do not contain it.
-        cluster.sh(&format!("bucket link data/{bucket} s3v/new-{bucket}"));
-        for link in ["link".to_owned(), format!("new-{bucket}")] {
+        let new = cluster.unique(&format!("new-{bucket}"));
+        cluster.sh(&format!("bucket link {data}/{bucket} s3v/{new}"));
+        for link in [&link, &new] {
             let got = s3.call("GET", &format!("/{link}/.snapshot/s01/f"), b"");
             assert_eq!(got.body, bucket.as_bytes(), "{link}");
             let key = format!("s3v/{link}/.snapshot/s01/f");
@@ -171,7 +180,7 @@ fn snapshot_reads_follow_the_current_link_target() {
             let printed = ozone_fs::ok(&cluster, &["-cat", &format!("/{key}")]);
             assert_eq!(printed, bucket);
             let info = cluster.sh(&format!("key info {key}"));
-            assert!(info.contains(&link) && info.contains("s3v"), "{info}");
+            assert!(info.contains(link) && info.contains("s3v"), "{info}");
         }
     }
 }

@@ -107,13 +107,14 @@ fn a_clone_shares_all_blocks_and_outlives_its_source() {
 
 #[test]
 fn a_clone_of_objects_keeps_tags_etags_and_encryption_but_no_locks_and_no_old_versions() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::shared();
+    let [secret, clone, gdpr] = ["secret", "clone", "gdpr"].map(|name| cluster.unique(name));
     let (s3, large) = (S3::of(&cluster, "root"), "text".repeat(100_000));
-    cluster.sh("volume create s3v");
-    cluster.succeed(&["admin", "encryption", "create", "secret"]);
+    cluster.succeed(&["admin", "encryption", "create", &secret]);
     for (name, option) in [("plain", ""), ("locked", " --object-lock")] {
+        let (is_locked, name) = (name == "locked", cluster.unique(name));
         cluster.sh(&format!(
-            "bucket create --layout obs --bucketkey secret s3v/{name}{option}"
+            "bucket create --layout obs --bucketkey {secret} s3v/{name}{option}"
         ));
         s3.call("PUT", &format!("/{name}/a"), b"replaced");
         let keys = [("a", "small"), ("a/b", &large)].map(|(key, text)| {
@@ -129,13 +130,13 @@ fn a_clone_of_objects_keeps_tags_etags_and_encryption_but_no_locks_and_no_old_ve
             );
             (key, text, put)
         });
-        if name == "locked" {
-            cluster.sh("key lock s3v/locked/a --legal-hold on");
+        if is_locked {
+            cluster.sh(&format!("key lock s3v/{name}/a --legal-hold on"));
         }
         cluster.sh(&format!("snapshot create s3v/{name} base"));
-        cluster.sh(&format!("bucket clone s3v/{name} base s3v/clone"));
+        cluster.sh(&format!("bucket clone s3v/{name} base s3v/{clone}"));
         for (key, text, put) in keys {
-            let got = s3.call("GET", &format!("/clone/{key}"), b"");
+            let got = s3.call("GET", &format!("/{clone}/{key}"), b"");
             assert!(
                 got.text.ends_with(&format!("\r\n\r\n{text}")),
                 "{name}/{key}: {}",
@@ -144,18 +145,18 @@ fn a_clone_of_objects_keeps_tags_etags_and_encryption_but_no_locks_and_no_old_ve
             assert_eq!(got.header("etag") == put.header("etag"), key == "a");
             assert_eq!(got.header("x-amz-tagging-count"), Some("1"));
         }
-        let versions = s3.call_with_query("GET", ("/clone", &[("versions", "")]), b"");
+        let versions = s3.call_with_query("GET", (&format!("/{clone}"), &[("versions", "")]), b"");
         assert_eq!(versions.text.matches("<Version>").count(), 2);
-        let new = s3.call("PUT", "/clone/new", b"new");
+        let new = s3.call("PUT", &format!("/{clone}/new"), b"new");
         assert!(new.header("x-amz-server-side-encryption").is_some());
-        assert_eq!(new.header("x-amz-version-id").is_some(), name == "locked");
-        cluster.sh("bucket delete -r -y s3v/clone");
+        assert_eq!(new.header("x-amz-version-id").is_some(), is_locked);
+        cluster.sh(&format!("bucket delete -r -y s3v/{clone}"));
     }
-    cluster.sh("bucket create --enforcegdpr s3v/gdpr");
-    cluster.sh("snapshot create s3v/gdpr base");
+    cluster.sh(&format!("bucket create --enforcegdpr s3v/{gdpr}"));
+    cluster.sh(&format!("snapshot create s3v/{gdpr} base"));
     assert!(
         cluster
-            .sh_refused("bucket clone s3v/gdpr base s3v/clone")
+            .sh_refused(&format!("bucket clone s3v/{gdpr} base s3v/{clone}"))
             .contains("GDPR")
     );
 }

@@ -29,9 +29,10 @@ fn put_and_get_writes_a_key_that_the_mount_reads() {
 
 #[test]
 fn list_prints_all_pages_of_the_files_that_the_mount_wrote() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
-    assert_eq!(run_example(&cluster, "list", &["vol", "bucket"]), "");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let bucket = cluster.bucket(&vol, "bucket");
+    assert_eq!(run_example(&cluster, "list", &[&vol, "bucket"]), "");
     let mut expected = String::new();
     // A page of the example has 100 keys.
     for size in 0..120 {
@@ -39,7 +40,7 @@ fn list_prints_all_pages_of_the_files_that_the_mount_wrote() {
         fs::write(bucket.join(&name), "x".repeat(size)).unwrap();
         expected += &format!("{size}\t{name}\n");
     }
-    assert_eq!(run_example(&cluster, "list", &["vol", "bucket"]), expected);
+    assert_eq!(run_example(&cluster, "list", &[&vol, "bucket"]), expected);
 }
 
 #[test]

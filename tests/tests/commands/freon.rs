@@ -12,7 +12,8 @@ fn stderr(output: &Output) -> String {
 
 /// Runs a generator on the keys under `prefix`, without checking its exit code.
 fn freon(cluster: &Cluster, generator: &str, prefix: &str, more: &[&str]) -> Output {
-    let target = ["-v", "load", "-b", "keys", "-p", prefix];
+    let load = cluster.unique("load");
+    let target = ["-v", &load, "-b", "keys", "-p", prefix];
     cluster.ozone(&[&["freon", generator], &target[..], more].concat())
 }
 
@@ -51,11 +52,14 @@ fn generated_keys_have_identical_content() {
 
 #[test]
 fn validation_detects_modified_and_missing_keys() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::shared();
     let options = ["-n", "8", "-t", "2", "-s", "100KB"];
     let created = freon(&cluster, "ozone-client-key-generator", "p", &options);
     assert!(created.status.success(), "{}", stderr(&created));
-    let dir = cluster.mountpoint().join("load/keys/p");
+    let dir = cluster
+        .mountpoint()
+        .join(cluster.unique("load"))
+        .join("keys/p");
     let mut content = fs::read(dir.join("5")).unwrap();
     content[60_000] ^= 1;
     fs::write(dir.join("5"), content).unwrap();

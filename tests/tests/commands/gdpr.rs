@@ -33,10 +33,17 @@ fn start(datanodes: u16, layout: &str) -> (Cluster, S3) {
         ..ClusterOptions::default()
     });
     cluster.sh("volume create s3v");
-    cluster.sh(&format!("bucket create -g -l {layout} s3v/gdpr"));
-    cluster.sh("bucket create --enforcegdpr=false s3v/plain");
+    create_buckets(&cluster, layout);
     let s3 = S3::of(&cluster, "bilbo");
     (cluster, s3)
+}
+
+/// Creates a GDPR bucket and a plain one in `s3v`, and returns their names.
+fn create_buckets(cluster: &Cluster, layout: &str) -> [String; 2] {
+    let [gdpr, plain] = ["gdpr", "plain"].map(|name| cluster.unique(name));
+    cluster.sh(&format!("bucket create -g -l {layout} s3v/{gdpr}"));
+    cluster.sh(&format!("bucket create --enforcegdpr=false s3v/{plain}"));
+    [gdpr, plain]
 }
 
 pub(super) fn json(cluster: &Cluster, line: &str) -> Value {
@@ -214,10 +221,13 @@ fn chunks_that_are_resent_to_a_new_block_stay_readable() {
 
 #[test]
 fn a_copy_follows_the_rule_of_its_destination() {
-    let (cluster, s3) = start(1, "obs");
+    let cluster = Cluster::shared();
+    let [gdpr, plain] = create_buckets(&cluster, "obs");
+    let s3 = S3::of(&cluster, "bilbo");
+    let (source, gdpr_copy) = (format!("/{plain}/source"), format!("/{gdpr}/copy"));
     let content = text("source", 5 * MIB + 9);
     let colour = [("x-amz-meta-colour", "red")];
-    let stored = s3.call_with_headers(("PUT", "/plain/source", &[]), &colour, &content);
+    let stored = s3.call_with_headers(("PUT", &source, &[]), &colour, &content);
     let copy = |from: &str, to: &str| {
         let copied = s3.call_with_headers(("PUT", to, &[]), &[("x-amz-copy-source", from)], b"");
         assert_eq!(copied.status, 200, "{from} to {to}");
@@ -228,19 +238,23 @@ fn a_copy_follows_the_rule_of_its_destination() {
         assert_eq!(head.header("x-amz-meta-gdprenabled"), None);
         json(&cluster, &format!("key info s3v{to}"))["ozoneKeyLocations"].clone()
     };
-    let plain = copy("/plain/source", "/plain/shared");
-    let encrypted = copy("/plain/source", "/gdpr/copy");
-    assert_ne!(encrypted, plain);
-    assert_eq!(copy("/gdpr/copy", "/gdpr/shared"), encrypted);
-    assert_ne!(copy("/gdpr/copy", "/plain/back"), encrypted);
-    let whole = [("x-amz-copy-source", "/gdpr/copy")];
+    let unencrypted = copy(&source, &format!("/{plain}/shared"));
+    let encrypted = copy(&source, &gdpr_copy);
+    assert_ne!(encrypted, unencrypted);
+    assert_eq!(copy(&gdpr_copy, &format!("/{gdpr}/shared")), encrypted);
+    assert_ne!(copy(&gdpr_copy, &format!("/{plain}/back")), encrypted);
+    let whole = [("x-amz-copy-source", &*gdpr_copy)];
     let range = [
-        ("x-amz-copy-source", "/plain/source"),
+        ("x-amz-copy-source", &*source),
         ("x-amz-copy-source-range", "bytes=7-99999"),
     ];
-    multipart(&s3, "/gdpr/parts", &[(&whole, b""), (&range, b"")]);
+    multipart(
+        &s3,
+        &format!("/{gdpr}/parts"),
+        &[(&whole, b""), (&range, b"")],
+    );
     let joined = [&content, &content[7..100_000]].concat();
-    assert_content(&cluster, &s3, "gdpr/parts", &joined);
+    assert_content(&cluster, &s3, &format!("{gdpr}/parts"), &joined);
 }
 
 #[test]
@@ -275,13 +289,14 @@ fn a_snapshot_still_reads_a_deleted_key() {
 
 #[test]
 fn buckets_and_keys_show_the_flag_and_no_secret() {
-    let (cluster, _) = start(1, "fso");
+    let cluster = Cluster::shared();
+    let [gdpr, plain] = create_buckets(&cluster, "fso");
     let flag = serde_json::json!({ "gdprEnabled": "true" });
     let none = serde_json::json!({});
-    let buckets = json(&cluster, "bucket list s3v");
-    for (index, (bucket, metadata)) in [("gdpr", flag), ("plain", none)].into_iter().enumerate() {
+    for (bucket, metadata) in [(gdpr, flag), (plain, none)] {
+        let listed = json(&cluster, &format!("bucket list s3v --prefix {bucket}"));
         put(&cluster, &format!("{bucket}/key"), &text("key", 100));
-        assert_eq!(buckets[index]["metadata"], metadata);
+        assert_eq!(listed[0]["metadata"], metadata);
         for line in [
             format!("bucket info s3v/{bucket}"),
             format!("key info s3v/{bucket}/key"),

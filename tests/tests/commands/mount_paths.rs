@@ -35,48 +35,54 @@ fn assert_refused(outcome: Result<String, String>, reason: &str) {
     assert!(error.contains(reason), "{error}");
 }
 
-/// `tree` is the path of the new directory `/vol/bucket/tree`.
+/// `tree` is the path of the new directory `bucket/tree` in the volume of the test.
 fn assert_no_copy_into_itself(cluster: &Cluster, tree: &Path) {
     const NESTED: &str = "is a subdirectory of itself";
+    let vol = cluster.volume();
+    let at = format!("/{vol}/bucket/tree");
     fs::create_dir(tree).unwrap();
     fs::write(tree.join("file"), "kept").unwrap();
     let ozone = |line: &str| run(cluster, tree, &format!("fs {line}"));
-    let by_url = format!("-cp file://{} /vol/bucket/tree/inner", tree.display());
+    let by_url = format!("-cp file://{} {at}/inner", tree.display());
     for (line, reason) in [
-        ("-put . /vol/bucket/tree/inner", NESTED),
-        ("-moveFromLocal . ofs:///vol/bucket/tree/inner", NESTED),
-        ("-get /vol/bucket/tree inner", NESTED),
-        (by_url.as_str(), NESTED),
-        ("-cp /vol/bucket/tree o3fs://bucket.vol/tree/inner", NESTED),
-        ("-moveFromLocal -f file /vol/bucket/tree", "are identical"),
-        ("-appendToFile file /vol/bucket/tree/file", "are identical"),
+        (format!("-put . {at}/inner"), NESTED),
+        (format!("-moveFromLocal . ofs://{at}/inner"), NESTED),
+        (format!("-get {at} inner"), NESTED),
+        (by_url, NESTED),
+        (format!("-cp {at} o3fs://bucket.{vol}/tree/inner"), NESTED),
+        (format!("-moveFromLocal -f file {at}"), "are identical"),
+        (format!("-appendToFile file {at}/file"), "are identical"),
     ] {
-        assert_refused(ozone(line), reason);
+        assert_refused(ozone(&line), reason);
     }
     assert_eq!(fs::read_dir(tree).unwrap().count(), 1);
     assert_eq!(fs::read(tree.join("file")).unwrap(), b"kept");
 
     let outside = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink(tree, outside.path().join("link")).unwrap();
-    let line = format!("-put {} /vol/bucket/tree/inner", outside.path().display());
+    let line = format!("-put {} {at}/inner", outside.path().display());
     assert_refused(ozone(&line), NESTED);
     assert_eq!(fs::read_dir(tree.join("inner/link")).unwrap().count(), 1);
 }
 
 #[test]
 fn commands_take_paths_in_a_mount_and_end_quietly_in_a_pipeline() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    let dir = cluster.bucket("vol", "bucket").join("d[1]");
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
+    let dir = cluster.bucket(&vol, "bucket").join("d[1]");
     fs::create_dir(&dir).unwrap();
     fs::write(dir.join("file"), "old").unwrap();
     let ozone = |line: &str| run(&cluster, &dir, line);
-    assert_refused(ozone("sh snapshot create . monday"), "name vol/bucket");
+    assert_refused(
+        ozone("sh snapshot create . monday"),
+        &format!("name {vol}/bucket"),
+    );
     ozone("sh snapshot create .. monday").unwrap();
     fs::write(dir.join("file"), "new").unwrap();
     let absolute = format!("sh key cat {}/file", dir.display());
     for (line, expected) in [
         (absolute.as_str(), "new"),
-        ("sh key cat vol/bucket/d[1]/file", "new"),
+        (&format!("sh key cat {vol}/bucket/d[1]/file"), "new"),
         ("sh key cat ./.snapshot/monday/file", "old"),
         ("sh key cat ../.snapshot/monday/d[1]/file", "old"),
         ("fs -cat ./f*", "new"),
@@ -84,11 +90,11 @@ fn commands_take_paths_in_a_mount_and_end_quietly_in_a_pipeline() {
         ("fs -cat ./copy", "new"),
         ("sh key setquota . --namespace-quota 100", ""),
         ("admin namespace summary .", ""),
-        ("admin fsck --json .", "\"/vol/bucket/d[1]"),
+        ("admin fsck --json .", &format!("\"/{vol}/bucket/d[1]")),
         ("sh snapshot restore .. monday .", ""),
         ("sh key cat ./file", "old"),
         ("freon dfsg -n 1 -s 7 -p run --path .", ""),
-        ("fs -ls ./run", "/vol/bucket/d[1]/run/"),
+        ("fs -ls ./run", &format!("/{vol}/bucket/d[1]/run/")),
     ] {
         let output = ozone(line).unwrap();
         assert!(output.contains(expected), "{line}: {output}");
@@ -103,11 +109,14 @@ fn commands_take_paths_in_a_mount_and_end_quietly_in_a_pipeline() {
     ozone("fs -put ./sub ./beside").unwrap();
     assert_no_copy_into_itself(&cluster, &dir.with_file_name("tree"));
     assert_refused(
-        ozone("fs -moveFromLocal -f ./file /vol/bucket/tree"),
+        ozone(&format!("fs -moveFromLocal -f ./file /{vol}/bucket/tree")),
         "use mv",
     );
-    assert_refused(ozone("s3 getpolicy .."), "vol/bucket has no policy");
-    assert_refused(ozone("mirror status ."), "name vol/bucket");
+    assert_refused(
+        ozone("s3 getpolicy .."),
+        &format!("{vol}/bucket has no policy"),
+    );
+    assert_refused(ozone("mirror status ."), &format!("name {vol}/bucket"));
 
     for line in ["sh key cat ./file", "fs -ls /", "getconf list", "doctor"] {
         let (reader, writer) = std::io::pipe().unwrap();
@@ -123,8 +132,9 @@ fn commands_take_paths_in_a_mount_and_end_quietly_in_a_pipeline() {
 
 #[test]
 fn an_append_does_not_follow_the_growth_of_a_source_in_a_mount() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    let source = cluster.bucket("vol", "bucket").join("source");
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
+    let source = cluster.bucket(&vol, "bucket").join("source");
     fs::write(&source, "old").unwrap();
     let here = tempfile::tempdir().unwrap();
     let pipes = ["before", "after"].map(|name| here.path().join(name));
@@ -132,7 +142,7 @@ fn an_append_does_not_follow_the_growth_of_a_source_in_a_mount() {
         nix::unistd::mkfifo(pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
     }
     let line = format!(
-        "fs -appendToFile before {} after /vol/bucket/target",
+        "fs -appendToFile before {} after /{vol}/bucket/target",
         source.display()
     );
     let mut append = command(&cluster, here.path(), &line).spawn().unwrap();
@@ -146,7 +156,8 @@ fn an_append_does_not_follow_the_growth_of_a_source_in_a_mount() {
 
 #[test]
 fn a_path_that_could_name_another_object_is_refused() {
-    let [cluster, other] = [(); 2].map(|()| Cluster::start(ClusterOptions::single_replica()));
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let other = Cluster::shared_with(ClusterOptions::single_replica());
     let dir = cluster.bucket("vol", "bucket").join("dir");
     fs::create_dir(&dir).unwrap();
     fs::write(dir.join("file"), "data").unwrap();

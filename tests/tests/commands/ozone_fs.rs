@@ -186,57 +186,60 @@ fn the_mount_sees_changes_by_ozone_fs() {
     assert_eq!(ok(&cluster, &["-ls", "-C", "/"]), "/other\n");
 }
 
-/// Commands and their error lines (empty on success). `OM` stands for the cluster's address.
+/// Commands and their error lines (empty on success). `OM` stands for the cluster's address, and `VOL` for the volume.
 const ERRORS: &str = "
--ls OM/vol/bucket/none            => ls: `OM/vol/bucket/none': No such file or directory
+-ls OM/VOL/bucket/none            => ls: `OM/VOL/bucket/none': No such file or directory
 -ls /none                         => ls: `/none': No such file or directory
--ls /vol/none                     => ls: `/vol/none': No such file or directory
+-ls /VOL/none                     => ls: `/VOL/none': No such file or directory
 -ls s3a://x/y                     => ls: No FileSystem for scheme \"s3a\"
--cat /vol/bucket/n*               => cat: `/vol/bucket/n*': No such file or directory
--cat /vol/bucket/file/x           => cat: `/vol/bucket/file/x': No such file or directory
--cat /vol/bucket/dir              => cat: `/vol/bucket/dir': Is a directory
--mkdir /vol/bucket/dir            => mkdir: `/vol/bucket/dir': File exists
--mkdir -p /vol/bucket/dir         =>
--mkdir -p /vol/bucket/file        => mkdir: `/vol/bucket/file': Is not a directory
--mkdir OM/vol/bucket/x/y          => mkdir: `OM/vol/bucket/x': No such file or directory
--touchz /vol/bucket/x/y           => touchz: `/vol/bucket/x/y': No such file or directory: `ofs:///vol/bucket/x/y'
--touchz /vol/bucket/file          => touchz: `/vol/bucket/file': Not a zero-length file
--put /etc/hostname /vol/x         => put: Cannot create file under root or volume.
--put /no/such/file /vol/bucket    => put: `/no/such/file': No such file or directory
--put /etc/hostname /vol/bucket/x/ => put: `/vol/bucket/x/': No such file or directory: `ofs:///vol/bucket/x'
--rm /vol/bucket/dir               => rm: `/vol/bucket/dir': Is a directory
--rm /vol/bucket/none              => rm: `/vol/bucket/none': No such file or directory
--rm -f /vol/bucket/none /n*       =>
--rmdir /vol/bucket/dir            => rmdir: `/vol/bucket/dir': Directory is not empty
--rmdir /vol/bucket/file           => rmdir: `/vol/bucket/file': Is not a directory
--mv /vol/bucket/file /vol/bucket/dir/sub =>
--mv /vol/bucket/file /vol/bucket/x       => mv: `/vol/bucket/file': No such file or directory
--mv /vol/bucket/dir /vol/bucket/dir/sub  => mv: `/vol/bucket/dir' to `/vol/bucket/dir/sub/dir': is a subdirectory of itself
--mv /vol/bucket/dir /vol/other    => mv: Cannot rename across different volumes or buckets
+-cat /VOL/bucket/n*               => cat: `/VOL/bucket/n*': No such file or directory
+-cat /VOL/bucket/file/x           => cat: `/VOL/bucket/file/x': No such file or directory
+-cat /VOL/bucket/dir              => cat: `/VOL/bucket/dir': Is a directory
+-mkdir /VOL/bucket/dir            => mkdir: `/VOL/bucket/dir': File exists
+-mkdir -p /VOL/bucket/dir         =>
+-mkdir -p /VOL/bucket/file        => mkdir: `/VOL/bucket/file': Is not a directory
+-mkdir OM/VOL/bucket/x/y          => mkdir: `OM/VOL/bucket/x': No such file or directory
+-touchz /VOL/bucket/x/y           => touchz: `/VOL/bucket/x/y': No such file or directory: `ofs:///VOL/bucket/x/y'
+-touchz /VOL/bucket/file          => touchz: `/VOL/bucket/file': Not a zero-length file
+-put /etc/hostname /VOL/x         => put: Cannot create file under root or volume.
+-put /no/such/file /VOL/bucket    => put: `/no/such/file': No such file or directory
+-put /etc/hostname /VOL/bucket/x/ => put: `/VOL/bucket/x/': No such file or directory: `ofs:///VOL/bucket/x'
+-rm /VOL/bucket/dir               => rm: `/VOL/bucket/dir': Is a directory
+-rm /VOL/bucket/none              => rm: `/VOL/bucket/none': No such file or directory
+-rm -f /VOL/bucket/none /VOL-n*   =>
+-rmdir /VOL/bucket/dir            => rmdir: `/VOL/bucket/dir': Directory is not empty
+-rmdir /VOL/bucket/file           => rmdir: `/VOL/bucket/file': Is not a directory
+-mv /VOL/bucket/file /VOL/bucket/dir/sub =>
+-mv /VOL/bucket/file /VOL/bucket/x       => mv: `/VOL/bucket/file': No such file or directory
+-mv /VOL/bucket/dir /VOL/bucket/dir/sub  => mv: `/VOL/bucket/dir' to `/VOL/bucket/dir/sub/dir': is a subdirectory of itself
+-mv /VOL/bucket/dir /VOL/other    => mv: Cannot rename across different volumes or buckets
 -moveToLocal /a /b                => moveToLocal: Option '-moveToLocal' is not implemented yet.
 ";
 
-/// `-test` commands and their exit codes.
+/// `-test` commands and their exit codes. `VOL` stands for the volume.
 const TEST_COMMANDS: &str = "
--test -d /vol/bucket => 0
--test -d /vol/bucket/dir/sub/file => 1
--test -f /vol/bucket/dir/sub/file => 0
--test -e /vol/bucket/none => 1
+-test -d /VOL/bucket => 0
+-test -d /VOL/bucket/dir/sub/file => 1
+-test -f /VOL/bucket/dir/sub/file => 0
+-test -e /VOL/bucket/none => 1
 -test -e /none/bucket/none => 1
--test -s /vol/bucket/dir/sub/file => 0
--test -z /vol/bucket/dir/sub/file => 1
--test -w /vol/bucket/dir/sub/file => 0
--test -x /vol/bucket => 255
+-test -s /VOL/bucket/dir/sub/file => 0
+-test -z /VOL/bucket/dir/sub/file => 1
+-test -w /VOL/bucket/dir/sub/file => 0
+-test -x /VOL/bucket => 255
 ";
 
 #[test]
 fn errors_and_exit_codes_match_hadoop() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
-    let other = cluster.bucket("vol", "other");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let bucket = cluster.bucket(&vol, "bucket");
+    let other = cluster.bucket(&vol, "other");
     fs::write(bucket.join("file"), "x").unwrap();
     fs::create_dir_all(bucket.join("dir/sub")).unwrap();
-    let errors = ERRORS.replace("OM", &format!("ofs://{}", cluster.om_address()));
+    let errors = ERRORS
+        .replace("OM", &format!("ofs://{}", cluster.om_address()))
+        .replace("VOL", &vol);
     for (line, expected) in errors.lines().filter_map(|line| line.split_once("=>")) {
         let words: Vec<_> = line.split_whitespace().collect();
         let expected = expected.trim();
@@ -244,6 +247,7 @@ fn errors_and_exit_codes_match_hadoop() {
         assert_eq!(text.trim_end(), expected, "{line}");
     }
     for (line, expected) in TEST_COMMANDS
+        .replace("VOL", &vol)
         .lines()
         .filter_map(|line| line.split_once("=>"))
     {
@@ -256,16 +260,24 @@ fn errors_and_exit_codes_match_hadoop() {
     }
     assert_eq!(fs::read_dir(other).unwrap().count(), 0);
     // An error on one path does not stop the remaining paths.
-    let words = ["-cat", "/vol/bucket/none", "/vol/bucket/dir/sub/file"];
+    let words = [
+        "-cat",
+        &format!("/{vol}/bucket/none"),
+        &format!("/{vol}/bucket/dir/sub/file"),
+    ];
     let some = fs_with(&cluster, &words, b"");
     assert_eq!(some.status.code(), Some(1));
     assert_eq!(some.stdout, b"x");
-    let whole = refused(&cluster, 1, &["-rm", "-r", "/vol/bucket"]);
+    let whole = refused(&cluster, 1, &["-rm", "-r", &format!("/{vol}/bucket")]);
     assert!(
         whole.contains("Consider using -skipTrash option"),
         "{whole}"
     );
-    let volume = refused(&cluster, 1, &["-rm", "-r", "-skipTrash", "/vol"]);
+    let volume = refused(
+        &cluster,
+        1,
+        &["-rm", "-r", "-skipTrash", &format!("/{vol}")],
+    );
     let expected = "Recursive volume delete using ofs is not supported";
     assert!(volume.contains(expected), "{volume}");
     let name = refused(&cluster, 1, &["-mkdir", "/UPPER"]);
@@ -275,7 +287,7 @@ fn errors_and_exit_codes_match_hadoop() {
 
 #[test]
 fn invalid_arguments_print_the_usage() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::shared();
     let usage = refused(&cluster, 255, &["-ls", "-z", "/vol"]);
     let start = "-ls: Illegal option -z\nUsage: ozone fs [generic options]\n";
     assert!(usage.starts_with(start), "{usage}");
@@ -296,16 +308,18 @@ fn invalid_arguments_print_the_usage() {
 
 #[test]
 fn a_snapshot_is_read_by_its_path_and_never_changed() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let top = format!("/{vol}/bucket");
+    let bucket = cluster.bucket(&vol, "bucket");
     fs::create_dir(bucket.join("dir")).unwrap();
     fs::write(bucket.join("dir/file"), "then").unwrap();
-    let om = format!("ofs://{}/vol/bucket", cluster.om_address());
+    let om = format!("ofs://{}{top}", cluster.om_address());
     let created = ok(&cluster, &["-createSnapshot", &om, "snap"]);
     assert_eq!(created, format!("Created snapshot {om}/.snapshot/snap\n"));
     fs::write(bucket.join("dir/file"), "now").unwrap();
     fs::write(bucket.join("dir/new"), "now").unwrap();
-    let snapshot_dir = "/vol/bucket/.snapshot";
+    let snapshot_dir = &format!("{top}/.snapshot");
     assert_eq!(
         ok(&cluster, &["-ls", "-C", snapshot_dir]),
         format!("{snapshot_dir}/snap\n")
@@ -321,13 +335,10 @@ fn a_snapshot_is_read_by_its_path_and_never_changed() {
     let file = format!("{snapshot_dir}/snap/dir/file");
     assert_eq!(ok(&cluster, &["-cat", &file]), "then");
     assert_eq!(
-        ok(&cluster, &["-cat", "/vol/bucket/.snapshot/s*/d*/f*"]),
+        ok(&cluster, &["-cat", &format!("{top}/.snapshot/s*/d*/f*")]),
         "then"
     );
-    assert_eq!(
-        ok(&cluster, &["-ls", "-C", "/vol/bucket"]),
-        "/vol/bucket/dir\n"
-    );
+    assert_eq!(ok(&cluster, &["-ls", "-C", &top]), format!("{top}/dir\n"));
     assert_eq!(code(&cluster, &["-test", "-d", snapshot_dir]), 0);
     for words in [
         vec!["-put", "-f", "/etc/hostname", &file],
@@ -337,18 +348,15 @@ fn a_snapshot_is_read_by_its_path_and_never_changed() {
         vec!["-mkdir", &format!("{snapshot_dir}/new")],
         vec!["-touchz", &format!("{snapshot_dir}/snap/new")],
         vec!["-mv", &file, &format!("{snapshot_dir}/snap/moved")],
-        vec!["-mv", &file, "/vol/bucket/moved"],
+        vec!["-mv", &file, &format!("{top}/moved")],
         vec!["-touch", &file],
     ] {
         let text = refused(&cluster, 1, &words);
         assert!(text.contains("Read-only file system"), "{words:?}: {text}");
     }
-    ok(&cluster, &["-cp", "-f", &file, "/vol/bucket/dir/file"]);
+    ok(&cluster, &["-cp", "-f", &file, &format!("{top}/dir/file")]);
     assert_eq!(fs::read(bucket.join("dir/file")).unwrap(), b"then");
-    assert!(
-        refused(&cluster, 1, &["-rm", "-r", "-skipTrash", "/vol/bucket"])
-            .contains("CONTAINS_SNAPSHOT")
-    );
+    assert!(refused(&cluster, 1, &["-rm", "-r", "-skipTrash", &top]).contains("CONTAINS_SNAPSHOT"));
     assert!(bucket.join("dir/file").exists(), "nothing was deleted");
     assert!(
         refused(&cluster, 1, &["-deleteSnapshot", &om, "none"])
@@ -400,8 +408,9 @@ put('SEQ', b'SEQ' + bytes([6]))
 
 #[test]
 fn text_decompresses_files() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let bucket = cluster.bucket(&vol, "bucket");
     let text: String = (0..200_000).map(|n| format!("line {n}\n")).collect();
     fs::write(bucket.join("text"), &text).unwrap();
     let status = std::process::Command::new("python3")
@@ -411,7 +420,7 @@ fn text_decompresses_files() {
         .unwrap();
     assert!(status.success());
     for name in ["text", "gzip", "a.bz2", "a.deflate"] {
-        let printed = ok(&cluster, &["-text", &format!("/vol/bucket/{name}")]);
+        let printed = ok(&cluster, &["-text", &format!("/{vol}/bucket/{name}")]);
         assert!(printed == text, "{name}: {} bytes", printed.len());
     }
     for (name, why) in [
@@ -419,7 +428,7 @@ fn text_decompresses_files() {
         ("SEQ", "sequence files"),
         ("none", "No such file"),
     ] {
-        let path = format!("/vol/bucket/{name}");
+        let path = format!("/{vol}/bucket/{name}");
         let error = refused(&cluster, 1, &["-text", &path]);
         assert!(error.contains(why) && error.contains(&path), "{error}");
     }
@@ -427,11 +436,12 @@ fn text_decompresses_files() {
 
 #[test]
 fn a_closed_stdout_gives_no_error_line_and_a_full_one_a_single_line() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let bucket = cluster.bucket(&vol, "bucket");
     fs::write(bucket.join("large"), vec![7; 8 << 20]).unwrap();
     let mut child = ozone_tests::ozone_fs::command(&cluster)
-        .args(["-cat", "/vol/bucket/large"])
+        .args(["-cat", &format!("/{vol}/bucket/large")])
         .stdout(std::process::Stdio::piped())
         .stderr(std::process::Stdio::piped())
         .spawn()
@@ -442,7 +452,7 @@ fn a_closed_stdout_gives_no_error_line_and_a_full_one_a_single_line() {
     assert_eq!(String::from_utf8_lossy(&output.stderr), "");
 
     let output = ozone_tests::ozone_fs::command(&cluster)
-        .args(["-cat", "/vol/bucket/large"])
+        .args(["-cat", &format!("/{vol}/bucket/large")])
         .stdout(fs::File::options().write(true).open("/dev/full").unwrap())
         .output()
         .map(without_notices)

@@ -161,33 +161,41 @@ fn a_client_and_an_om_that_are_both_ahead_expunge_nothing_until_the_date_is_conf
 
 #[test]
 fn du_count_df_and_find_describe_the_tree() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let top = format!("/{vol}/bucket");
+    let bucket = cluster.bucket(&vol, "bucket");
     fs::create_dir_all(bucket.join("dir/sub")).unwrap();
     fs::write(bucket.join("dir/sub/large"), vec![1; 2048]).unwrap();
     fs::write(bucket.join("dir/small"), "12345").unwrap();
     fs::write(bucket.join("top"), "1").unwrap();
     assert_eq!(
-        ok(&cluster, &["-du", "/vol/bucket"]),
-        "2053  6159  /vol/bucket/dir\n1     3     /vol/bucket/top\n"
+        ok(&cluster, &["-du", &top]),
+        format!("2053  6159  {top}/dir\n1     3     {top}/top\n")
     );
     assert_eq!(
-        ok(&cluster, &["-du", "-s", "-h", "-v", "/vol/bucket"]),
-        "SIZE   DISK_SPACE_CONSUMED_WITH_ALL_REPLICAS  FULL_PATH_NAME\n\
-         2.0 K  6.0 K                                  /vol/bucket\n"
+        ok(&cluster, &["-du", "-s", "-h", "-v", &top]),
+        format!(
+            "SIZE   DISK_SPACE_CONSUMED_WITH_ALL_REPLICAS  FULL_PATH_NAME\n\
+             2.0 K  6.0 K                                  {top}\n"
+        )
     );
     assert_eq!(
         ok(
             &cluster,
-            &["-count", "-v", "/vol/bucket/dir", "/vol/bucket/top"]
+            &["-count", "-v", &format!("{top}/dir"), &format!("{top}/top")]
         ),
-        "   DIR_COUNT   FILE_COUNT       CONTENT_SIZE PATHNAME\n\
-         \x20          2            2               2053 /vol/bucket/dir\n\
-         \x20          0            1                  1 /vol/bucket/top\n"
+        format!(
+            "   DIR_COUNT   FILE_COUNT       CONTENT_SIZE PATHNAME\n\
+             \x20          2            2               2053 {top}/dir\n\
+             \x20          0            1                  1 {top}/top\n"
+        )
     );
     assert_eq!(
-        ok(&cluster, &["-count", "-q", "-h", "/vol"]),
-        "        none             inf            none             inf            4            3              2.0 K /vol\n"
+        ok(&cluster, &["-count", "-q", "-h", &format!("/{vol}")]),
+        format!(
+            "        none             inf            none             inf            4            3              2.0 K /{vol}\n"
+        )
     );
     let df = ok(&cluster, &["-df", "-h"]);
     let lines: Vec<_> = df.lines().collect();
@@ -199,79 +207,66 @@ fn du_count_df_and_find_describe_the_tree() {
         lines[1].starts_with("ofs://") && lines[1].ends_with('%'),
         "{df}"
     );
-    let found = ok(&cluster, &["-find", "/vol/bucket", "-name", "*a*"]);
-    assert_eq!(found, "/vol/bucket/dir/small\n/vol/bucket/dir/sub/large\n");
+    let found = ok(&cluster, &["-find", &top, "-name", "*a*"]);
+    assert_eq!(found, format!("{top}/dir/small\n{top}/dir/sub/large\n"));
     let found = ok(
         &cluster,
-        &["-find", "/vol/bucket/dir", "-iname", "SUB", "-print0"],
+        &["-find", &format!("{top}/dir"), "-iname", "SUB", "-print0"],
     );
-    assert_eq!(found, "/vol/bucket/dir/sub\0");
+    assert_eq!(found, format!("{top}/dir/sub\0"));
     assert!(
-        refused(&cluster, 1, &["-find", "/vol", "-size", "1"])
+        refused(&cluster, 1, &["-find", &format!("/{vol}"), "-size", "1"])
             .contains("Unexpected argument: -size")
     );
 }
 
 #[test]
 fn attribute_changes_are_visible_on_the_mount() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let top = format!("/{vol}/bucket");
+    let (dir, file) = (format!("{top}/dir"), format!("{top}/dir/file"));
+    let bucket = cluster.bucket(&vol, "bucket");
     fs::create_dir(bucket.join("dir")).unwrap();
     fs::write(bucket.join("dir/file"), "x").unwrap();
     fs::set_permissions(bucket.join("dir/file"), fs::Permissions::from_mode(0o600)).unwrap();
     let meta = |path: &str| fs::metadata(bucket.join(path)).unwrap();
-    ok(&cluster, &["-chmod", "-R", "go+rX", "/vol/bucket/dir"]);
+    ok(&cluster, &["-chmod", "-R", "go+rX", &dir]);
     assert_eq!(meta("dir/file").permissions().mode() & 0o7777, 0o644);
-    ok(&cluster, &["-chmod", "750", "/vol/bucket/dir"]);
+    ok(&cluster, &["-chmod", "750", &dir]);
     assert_eq!(meta("dir").permissions().mode() & 0o7777, 0o750);
-    ok(&cluster, &["-chown", "-R", "12:34", "/vol/bucket/dir"]);
+    ok(&cluster, &["-chown", "-R", "12:34", &dir]);
     assert_eq!((meta("dir/file").uid(), meta("dir/file").gid()), (12, 34));
-    ok(&cluster, &["-chgrp", "56", "/vol/bucket/dir"]);
+    ok(&cluster, &["-chgrp", "56", &dir]);
     assert_eq!((meta("dir").uid(), meta("dir").gid()), (12, 56));
     assert_eq!(
-        refused(
-            &cluster,
-            1,
-            &["-chgrp", "no-such-group-here", "/vol/bucket/dir"]
-        ),
-        "chgrp: changing ownership of '/vol/bucket/dir': invalid group: no-such-group-here\n"
+        refused(&cluster, 1, &["-chgrp", "no-such-group-here", &dir]),
+        format!("chgrp: changing ownership of '{dir}': invalid group: no-such-group-here\n")
     );
-    let mistyped = refused(&cluster, 1, &["-chown", "gmaes", "/vol/bucket/dir/file"]);
+    let mistyped = refused(&cluster, 1, &["-chown", "gmaes", &file]);
     assert!(mistyped.contains("invalid user: gmaes"), "{mistyped}");
     assert_eq!(meta("dir/file").uid(), 12);
     for (owner, uid) in [("games", 5), ("not-on-this-host", u32::MAX - 1)] {
-        ok(
-            &cluster,
-            &["-chown", "-byName", owner, "/vol/bucket/dir/file"],
-        );
-        let shown = ok(&cluster, &["-stat", "%u", "/vol/bucket/dir/file"]);
+        ok(&cluster, &["-chown", "-byName", owner, &file]);
+        let shown = ok(&cluster, &["-stat", "%u", &file]);
         assert_eq!((shown.trim(), meta("dir/file").uid()), (owner, uid));
-        ok(&cluster, &["-chown", "-byName", owner, "/vol/bucket"]);
-        assert_eq!(ok(&cluster, &["-stat", "%u", "/vol/bucket"]).trim(), owner);
-        assert!(ok(&cluster, &["-ls", "/vol"]).contains(owner));
+        ok(&cluster, &["-chown", "-byName", owner, &top]);
+        assert_eq!(ok(&cluster, &["-stat", "%u", &top]).trim(), owner);
+        assert!(ok(&cluster, &["-ls", &format!("/{vol}")]).contains(owner));
     }
-    assert_eq!(code(&cluster, &["-chmod", "999", "/vol/bucket/dir"]), 255);
+    assert_eq!(code(&cluster, &["-chmod", "999", &dir]), 255);
     assert_eq!(
-        refused(&cluster, 1, &["-setrep", "1", "/vol/bucket/dir/file"]),
-        "setrep: Could not set replication for: /vol/bucket/dir/file\n"
+        refused(&cluster, 1, &["-setrep", "1", &file]),
+        format!("setrep: Could not set replication for: {file}\n")
     );
-    ok(
-        &cluster,
-        &[
-            "-touch",
-            "-m",
-            "-t",
-            "20200102:030405",
-            "/vol/bucket/dir/file",
-        ],
-    );
+    ok(&cluster, &["-touch", "-m", "-t", "20200102:030405", &file]);
     // The commands run two hours ahead of UTC.
-    let stamp = ok(&cluster, &["-stat", "/vol/bucket/dir/file"]);
+    let stamp = ok(&cluster, &["-stat", &file]);
     assert_eq!(stamp, "2020-01-02 01:04:05\n");
     assert_eq!(meta("dir/file").mtime(), 1_577_927_045);
-    ok(&cluster, &["-touch", "-c", "/vol/bucket/none"]);
+    ok(&cluster, &["-touch", "-c", &format!("{top}/none")]);
     assert!(!bucket.join("none").exists());
-    ok(&cluster, &["-touch", "/vol/bucket/none"]);
+    ok(&cluster, &["-touch", &format!("{top}/none")]);
     assert_eq!(meta("none").len(), 0);
 }
 
@@ -371,8 +366,9 @@ fn the_om_checkpoints_and_expires_the_trash_of_all_users() {
 
 #[test]
 fn getfacl_prints_named_entries_with_their_effective_rights() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let dir = cluster.bucket("vol", "bucket").join("dir");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let dir = cluster.bucket(&vol, "bucket").join("dir");
     fs::create_dir(&dir).unwrap();
     let (no_id, mut acl) = (u32::MAX, 2_u32.to_le_bytes().to_vec());
     for (tag, bits, id) in [
@@ -402,9 +398,9 @@ fn getfacl_prints_named_entries_with_their_effective_rights() {
         "other::---",
     ];
     let lines = |scope| entries.map(|entry| format!("{scope}{entry}\n")).concat();
-    let head = "# file: /vol/bucket/dir\n# owner: root\n# group: root\n";
+    let head = format!("# file: /{vol}/bucket/dir\n# owner: root\n# group: root\n");
     assert_eq!(
-        ok(&cluster, &["-getfacl", "/vol/bucket/dir"]),
+        ok(&cluster, &["-getfacl", &format!("/{vol}/bucket/dir")]),
         format!("{head}{}{}\n", lines(""), lines("default:"))
     );
 }

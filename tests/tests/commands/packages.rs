@@ -5,11 +5,11 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Command, Output};
 
+use ozone_tests::Cluster;
 use ozone_tests::cluster::binary;
 use ozone_tests::content::write_durably;
 use ozone_tests::daemons::unmount;
 use ozone_tests::shell::run;
-use ozone_tests::{Cluster, ClusterOptions};
 
 fn mount(helper: &Path, args: &[&str]) -> Output {
     Command::new(helper)
@@ -20,8 +20,9 @@ fn mount(helper: &Path, args: &[&str]) -> Output {
 
 #[test]
 fn the_mount_helper_returns_once_the_filesystem_is_usable() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    write_durably(&cluster.bucket("vol", "bucket").join("file"), b"content").unwrap();
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    write_durably(&cluster.bucket(&vol, "bucket").join("file"), b"content").unwrap();
     let helper = cluster.scratch().join("mount.ozone");
     symlink(binary(), &helper).unwrap();
     let dir = cluster.scratch().join("by-helper");
@@ -43,7 +44,10 @@ fn the_mount_helper_returns_once_the_filesystem_is_usable() {
     );
     let errors = String::from_utf8_lossy(&mounted.stderr);
     assert!(mounted.status.success(), "{errors}");
-    assert_eq!(fs::read(dir.join("vol/bucket/file")).unwrap(), b"content");
+    assert_eq!(
+        fs::read(dir.join(format!("{vol}/bucket/file"))).unwrap(),
+        b"content"
+    );
     unmount(&dir);
 }
 

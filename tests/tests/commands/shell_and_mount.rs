@@ -42,21 +42,22 @@ fn user_name(uid: u32) -> String {
 
 #[test]
 fn chown_changes_the_owner_that_the_shell_shows() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let bucket = cluster.bucket(&vol, "bucket");
     let file = bucket.join("file");
     fs::write(&file, "content").unwrap();
     // One uid with a user name, and one without.
     for uid in [1, 61_001] {
-        for path in [&file, &bucket, &cluster.mountpoint().join("vol")] {
+        for path in [&file, &bucket, &cluster.mountpoint().join(&vol)] {
             chown(path, Some(uid), None).unwrap();
         }
         fs::File::open(&bucket).unwrap().sync_all().unwrap();
         let owner = format!("\"owner\" : {:?}", user_name(uid));
         for args in [
-            ["sh", "volume", "info", "vol"],
-            ["sh", "bucket", "info", "vol/bucket"],
-            ["sh", "key", "info", "vol/bucket/file"],
+            ["sh", "volume", "info", &vol],
+            ["sh", "bucket", "info", &format!("{vol}/bucket")],
+            ["sh", "key", "info", &format!("{vol}/bucket/file")],
         ] {
             let stdout = succeed(&cluster, &args);
             assert!(stdout.contains(&owner), "no {owner} in {args:?}: {stdout}");
@@ -73,16 +74,14 @@ fn disk_space(path: &Path) -> (u64, u64) {
 
 #[test]
 fn df_accounts_for_replicas_on_the_same_disk() {
-    let cluster = Cluster::start(ClusterOptions {
-        datanodes: 3,
-        ..ClusterOptions::default()
-    });
-    let three = cluster.bucket("vol", "three");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let three = cluster.bucket(&vol, "three");
     succeed(
         &cluster,
-        &["sh", "bucket", "create", "vol/one", "-r", "ONE"],
+        &["sh", "bucket", "create", &format!("{vol}/one"), "-r", "ONE"],
     );
-    let one = cluster.mountpoint().join("vol/one");
+    let one = cluster.mountpoint().join(format!("{vol}/one"));
     let (disk, _) = disk_space(cluster.dir());
     for (path, replicas) in [(cluster.mountpoint(), 3), (three, 3), (one, 1)] {
         let (all, available) = disk_space(&path);
@@ -101,9 +100,10 @@ fn df_accounts_for_replicas_on_the_same_disk() {
 
 #[test]
 fn buckets_and_volumes_are_deleted_recursively() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
     for bucket in ["one", "two"] {
-        let bucket = cluster.bucket("vol", bucket);
+        let bucket = cluster.bucket(&vol, bucket);
         for dir in ["a", "a/b", "a.c", "d"] {
             fs::create_dir(bucket.join(dir)).unwrap();
             for n in 0..3 {
@@ -113,7 +113,7 @@ fn buckets_and_volumes_are_deleted_recursively() {
         fs::write(bucket.join("a-file"), "content").unwrap();
         fs::File::open(&bucket).unwrap().sync_all().unwrap();
     }
-    let delete = ["sh", "bucket", "delete", "vol/one"];
+    let delete = ["sh", "bucket", "delete", &format!("{vol}/one")];
     assert_eq!(cluster.ozone(&delete).status.code(), Some(255));
     let recursive = [&delete[..], &["-r"]].concat();
     let unanswered = run_with_answer(&cluster, &recursive, "");
@@ -124,26 +124,37 @@ fn buckets_and_volumes_are_deleted_recursively() {
         let text = String::from_utf8(output.stdout).unwrap();
         assert!(text.contains("Enter 'yes' to proceed"), "{text}");
         assert!(text.ends_with("Operation cancelled.\n"), "{text}");
-        assert!(cluster.mountpoint().join("vol/one/a/b/f0").exists());
+        assert!(
+            cluster
+                .mountpoint()
+                .join(format!("{vol}/one/a/b/f0"))
+                .exists()
+        );
     }
     let output = run_with_answer(&cluster, &recursive, "yes\n");
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(text.ends_with("Bucket one is deleted\n"), "{text}");
-    let stdout = succeed(&cluster, &["sh", "volume", "delete", "-r", "--yes", "vol"]);
-    assert_eq!(stdout, "Volume vol is deleted\n");
-    assert!(!cluster.mountpoint().join("vol").exists());
+    let stdout = succeed(&cluster, &["sh", "volume", "delete", "-r", "--yes", &vol]);
+    assert_eq!(stdout, format!("Volume {vol} is deleted\n"));
+    assert!(!cluster.mountpoint().join(&vol).exists());
 }
 
 #[test]
 fn an_open_file_stays_writable_after_a_rename_by_the_shell() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let bucket = cluster.bucket(&vol, "bucket");
     let mut file = fs::File::create(bucket.join("a")).unwrap();
     let mut write = |text: &str| {
         file.write_all(text.as_bytes()).unwrap();
         file.sync_all().unwrap();
     };
-    let rename = |from, to| succeed(&cluster, &["sh", "key", "rename", "vol/bucket", from, to]);
+    let rename = |from, to| {
+        succeed(
+            &cluster,
+            &["sh", "key", "rename", &format!("{vol}/bucket"), from, to],
+        )
+    };
     write("one ");
     rename("a", "b");
     write("two ");
@@ -154,7 +165,7 @@ fn an_open_file_stays_writable_after_a_rename_by_the_shell() {
     let all = "one two three four";
     assert_eq!(fs::read_to_string(bucket.join("d")).unwrap(), all);
     assert_eq!(
-        succeed(&cluster, &["sh", "key", "cat", "vol/bucket/d"]),
+        succeed(&cluster, &["sh", "key", "cat", &format!("{vol}/bucket/d")]),
         all
     );
 }

@@ -80,15 +80,16 @@ fn s3_refuses_writes_to_a_snapshot() {
     let bucket = Bucket::new("s3-written");
     let cluster = bucket.cluster();
     let s3 = S3::of(cluster, "frodo");
-    assert_eq!(s3.call("PUT", "/past", b"").status, 200);
-    assert_eq!(s3.call("PUT", "/past/key", b"then").status, 200);
-    cluster.sh("snapshot create s3v/past name");
+    let past = cluster.unique("past");
+    assert_eq!(s3.call("PUT", &format!("/{past}"), b"").status, 200);
+    assert_eq!(s3.call("PUT", &format!("/{past}/key"), b"then").status, 200);
+    cluster.sh(&format!("snapshot create s3v/{past} name"));
     for (method, key) in [("PUT", "key"), ("PUT", "new"), ("DELETE", "key")] {
-        let response = s3.call(method, &format!("/past/.snapshot/name/{key}"), b"now");
+        let response = s3.call(method, &format!("/{past}/.snapshot/name/{key}"), b"now");
         assert_eq!(response.status, 400, "{method} {key}: {}", response.text);
         assert_eq!(response.code(), "InvalidArgument", "{}", response.text);
     }
-    let then = s3.call("GET", "/past/.snapshot/name/key", b"");
+    let then = s3.call("GET", &format!("/{past}/.snapshot/name/key"), b"");
     assert_eq!((then.status, &*then.body), (200, &b"then"[..]));
 }
 
@@ -116,8 +117,8 @@ fn deleting_a_bucket_with_snapshots_fails_without_data_loss() {
     write_durably(&bucket.at("key"), b"content").unwrap();
     cluster.sh(&format!("snapshot create {at} name"));
     let whole = format!("bucket delete {at} -r -y");
-    let volume = "volume delete shared -r -y";
-    for line in [&whole, volume] {
+    let volume = format!("volume delete {} -r -y", cluster.volume());
+    for line in [&whole, &volume] {
         let stderr = cluster.sh_refused(line);
         assert!(stderr.starts_with("CONTAINS_SNAPSHOT Bucket "), "{stderr}");
     }
@@ -144,13 +145,14 @@ fn s3_cannot_delete_a_bucket_with_snapshots() {
     let bucket = Bucket::new("s3-kept");
     let cluster = bucket.cluster();
     let s3 = S3::of(cluster, "sam");
-    assert_eq!(s3.call("PUT", "/kept", b"").status, 200);
-    cluster.sh("snapshot create s3v/kept name");
-    let response = s3.call("DELETE", "/kept", b"");
+    let kept = cluster.unique("kept");
+    assert_eq!(s3.call("PUT", &format!("/{kept}"), b"").status, 200);
+    cluster.sh(&format!("snapshot create s3v/{kept} name"));
+    let response = s3.call("DELETE", &format!("/{kept}"), b"");
     assert_eq!(response.status, 409, "{}", response.text);
     assert_eq!(response.code(), "BucketNotEmpty", "{}", response.text);
-    cluster.sh("snapshot delete s3v/kept name");
-    assert_eq!(s3.call("DELETE", "/kept", b"").status, 204);
+    cluster.sh(&format!("snapshot delete s3v/{kept} name"));
+    assert_eq!(s3.call("DELETE", &format!("/{kept}"), b"").status, 204);
 }
 
 #[test]

@@ -115,8 +115,9 @@ fn a_snapshot_is_unaffected_by_later_changes() {
 
 #[test]
 fn a_no_flush_snapshot_does_not_recall_the_directory_delegation() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let bucket = cluster.bucket(&vol, "bucket");
     let mut round = 0;
     // Retry, because the delegation also expires if the mount stalls for a second.
     wait_for(RECLAIM_TIMEOUT, || {
@@ -126,7 +127,7 @@ fn a_no_flush_snapshot_does_not_recall_the_directory_delegation() {
         cluster.await_delegation(&bucket);
         let requests = || cluster.om_requests("Create") + cluster.om_requests("DelegateDirectory");
         let calls = requests();
-        let line = format!("snapshot create vol/bucket no-flush-{round} --no-flush");
+        let line = format!("snapshot create {vol}/bucket no-flush-{round} --no-flush");
         assert_eq!(cluster.sh(&line), "");
         fs::create_dir(bucket.join(format!("held-back-{round}"))).unwrap();
         let snapshot_dir = format!(".snapshot/no-flush-{round}/sent-{round}");
@@ -140,10 +141,11 @@ fn a_no_flush_snapshot_does_not_recall_the_directory_delegation() {
 
 #[test]
 fn nothing_in_a_snapshot_can_be_changed() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let bucket = cluster.bucket(&vol, "bucket");
     populate(&bucket);
-    cluster.sh("snapshot create vol/bucket s1x");
+    cluster.sh(&format!("snapshot create {vol}/bucket s1x"));
     let snapshot_dir = bucket.join(".snapshot/s1x");
     let refusals = [
         errno(fs::write(snapshot_dir.join("small"), "x")),
@@ -183,7 +185,9 @@ fn nothing_in_a_snapshot_can_be_changed() {
         fs::read_to_string(snapshot_dir.join("small")).unwrap(),
         "small content"
     );
-    let put = cluster.sh_refused("key put vol/bucket/.snapshot/s1x/k /etc/hostname");
+    let put = cluster.sh_refused(&format!(
+        "key put {vol}/bucket/.snapshot/s1x/k /etc/hostname"
+    ));
     assert!(put.contains("INVALID_KEY_NAME"), "{put}");
     // The name is free in a directory that no snapshot has.
     fs::create_dir_all(bucket.join("new/.snapshot/own")).unwrap();
@@ -261,36 +265,38 @@ fn deleting_a_snapshot_frees_its_exclusive_blocks() {
 
 #[test]
 fn a_diff_reports_creates_deletes_modifications_and_renames() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let at = format!("{vol}/bucket");
+    let bucket = cluster.bucket(&vol, "bucket");
     populate(&bucket);
-    cluster.sh("snapshot create vol/bucket from");
+    cluster.sh(&format!("snapshot create {at} from"));
     fs::write(bucket.join("new"), "new").unwrap();
     fs::write(bucket.join("dir/deep/kept"), "modified").unwrap();
     fs::rename(bucket.join("dir/large"), bucket.join("dir/renamed")).unwrap();
     fs::remove_file(bucket.join("dir/link")).unwrap();
-    cluster.sh("snapshot create vol/bucket to1");
-    let unknown = cluster.sh("snapshot diff vol/bucket from to1 -r");
+    cluster.sh(&format!("snapshot create {at} to1"));
+    let unknown = cluster.sh(&format!("snapshot diff {at} from to1 -r"));
     assert!(
         unknown.starts_with("No snapshot diff job found"),
         "{unknown}"
     );
-    let submitted = cluster.sh("snapshot diff vol/bucket from to1");
+    let submitted = cluster.sh(&format!("snapshot diff {at} from to1"));
     assert!(
         submitted.starts_with("Submitting a new job."),
         "{submitted}"
     );
-    let report = cluster.sh("snapshot diff vol/bucket from to1 --get-report");
+    let report = cluster.sh(&format!("snapshot diff {at} from to1 --get-report"));
     let expected = "Difference between snapshot: from and snapshot: to1\n\
                     -\t./dir/link\n\
                     R\t./dir/large -> ./dir/renamed\n\
                     +\t./new\n\
                     M\t./dir/deep/kept\n\n";
     assert_eq!(report, expected);
-    let first = cluster.sh("snapshot diff vol/bucket from to1 -r -p 3");
+    let first = cluster.sh(&format!("snapshot diff {at} from to1 -r -p 3"));
     let token = first.split_once("Next token: ").unwrap().1.trim();
     let rest = cluster.sh(&format!(
-        "snapshot diff vol/bucket from to1 -r -p 3 -t {token} --json"
+        "snapshot diff {at} from to1 -r -p 3 -t {token} --json"
     ));
     assert!(rest.contains("\"diffType\" : \"M\""), "{rest}");
     assert!(rest.contains("\"jobStatus\" : \"DONE\""), "{rest}");
@@ -299,57 +305,60 @@ fn a_diff_reports_creates_deletes_modifications_and_renames() {
         "{rest}"
     );
     assert!(!rest.contains("nextToken"), "{rest}");
-    let jobs = cluster.sh("snapshot listDiff vol/bucket --job-status done --verbose");
+    let jobs = cluster.sh(&format!(
+        "snapshot listDiff {at} --job-status done --verbose"
+    ));
     assert!(jobs.contains("\"totalDiffEntries\" : 4"), "{jobs}");
 }
 
 #[test]
 fn invalid_snapshot_requests_return_specific_errors() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
-    cluster.bucket("vol", "other");
-    cluster.sh("snapshot create vol/bucket taken");
-    cluster.sh("snapshot create vol/bucket later");
-    cluster.sh("snapshot create vol/other elsewhere");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let bucket = cluster.bucket(&vol, "bucket");
+    cluster.bucket(&vol, "other");
+    cluster.sh(&format!("snapshot create {vol}/bucket taken"));
+    cluster.sh(&format!("snapshot create {vol}/bucket later"));
+    cluster.sh(&format!("snapshot create {vol}/other elsewhere"));
     for (line, expected) in [
-        ("snapshot create vol/bucket taken", "FILE_ALREADY_EXISTS"),
-        ("snapshot create vol/bucket no", "INVALID_SNAPSHOT_ERROR"),
+        ("snapshot create VOL/bucket taken", "FILE_ALREADY_EXISTS"),
+        ("snapshot create VOL/bucket no", "INVALID_SNAPSHOT_ERROR"),
         (
-            "snapshot create vol/bucket Upper_Case",
+            "snapshot create VOL/bucket Upper_Case",
             "INVALID_SNAPSHOT_ERROR",
         ),
-        ("snapshot create vol/nothing name", "BUCKET_NOT_FOUND"),
+        ("snapshot create VOL/nothing name", "BUCKET_NOT_FOUND"),
         ("snapshot create nothing/bucket name", "VOLUME_NOT_FOUND"),
-        ("snapshot info vol/bucket nothing", "FILE_NOT_FOUND"),
-        ("snapshot delete vol/bucket nothing", "FILE_NOT_FOUND"),
-        ("snapshot diff vol/bucket taken elsewhere", "FILE_NOT_FOUND"),
+        ("snapshot info VOL/bucket nothing", "FILE_NOT_FOUND"),
+        ("snapshot delete VOL/bucket nothing", "FILE_NOT_FOUND"),
+        ("snapshot diff VOL/bucket taken elsewhere", "FILE_NOT_FOUND"),
         (
-            "snapshot rename vol/bucket taken new",
+            "snapshot rename VOL/bucket taken new",
             "ozone.om.snapshot.rename.allowed",
         ),
-        ("bucket delete vol/bucket", "CONTAINS_SNAPSHOT"),
-        ("key cat vol/bucket/.snapshot/nothing/key", "FILE_NOT_FOUND"),
-        ("key cat vol/bucket/.snapshot/taken/key", "KEY_NOT_FOUND"),
+        ("bucket delete VOL/bucket", "CONTAINS_SNAPSHOT"),
+        ("key cat VOL/bucket/.snapshot/nothing/key", "FILE_NOT_FOUND"),
+        ("key cat VOL/bucket/.snapshot/taken/key", "KEY_NOT_FOUND"),
     ] {
-        let text = cluster.sh_refused(line);
+        let text = cluster.sh_refused(&line.replace("VOL", &vol));
         assert!(text.contains(expected), "{line}: {text}");
     }
     let missing = fs::metadata(bucket.join(".snapshot/nothing"));
     assert_eq!(errno(missing), Errno::ENOENT);
-    let info = cluster.sh("snapshot info vol/bucket taken");
+    let info = cluster.sh(&format!("snapshot info {vol}/bucket taken"));
     for field in [
         "\"snapshotStatus\" : \"SNAPSHOT_ACTIVE\"",
         "\"checkpointDir\" : \"-",
     ] {
         assert!(info.contains(field), "{info}");
     }
-    let listed = cluster.sh("snapshot list vol/bucket");
+    let listed = cluster.sh(&format!("snapshot list {vol}/bucket"));
     assert!(
         listed.contains("taken") && listed.contains("later"),
         "{listed}"
     );
     // The default name is a timestamp.
-    let created = cluster.sh("snapshot create vol/bucket --verbose");
+    let created = cluster.sh(&format!("snapshot create {vol}/bucket --verbose"));
     assert!(created.starts_with("Created snapshot 's20"), "{created}");
 }
 
@@ -361,13 +370,14 @@ fd = os.open(sys.argv[1], os.O_RDONLY)
 os.setuid(int(sys.argv[2]))
 print(*sorted(os.listxattr(fd)))
 ";
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let bucket = cluster.bucket(&vol, "bucket");
     fs::write(bucket.join("file"), "").unwrap();
     for name in ["trusted.a", "user.b"] {
         run(&bucket, "setfattr", &["-n", name, "-v", "value", "file"]);
     }
-    cluster.sh("snapshot create vol/bucket first");
+    cluster.sh(&format!("snapshot create {vol}/bucket first"));
     for path in ["file", ".snapshot/first/file"] {
         let list = |uid| run(&bucket, "python3", &["-c", LIST, path, uid]);
         assert_eq!(list("0").trim(), "trusted.a user.b", "{path}");

@@ -4,10 +4,10 @@ use std::fs;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
+use ozone_tests::Cluster;
 use ozone_tests::cluster::binary;
 use ozone_tests::content::bytes;
 use ozone_tests::shell::run;
-use ozone_tests::{Cluster, ClusterOptions};
 
 /// Runs `ozone sh` on a pseudo-terminal, types `input`, asserts success, and returns the output.
 fn on_terminal(cluster: &Cluster, arguments: &str, input: &str) -> String {
@@ -30,20 +30,17 @@ fn on_terminal(cluster: &Cluster, arguments: &str, input: &str) -> String {
 
 #[test]
 fn transfers_draw_a_progress_bar_on_a_terminal_and_none_in_a_pipe() {
-    let cluster = Cluster::start(ClusterOptions {
-        datanodes: 3,
-        replication: Some("THREE"),
-        ..ClusterOptions::default()
-    });
-    cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    cluster.bucket(&vol, "bucket");
     let file = cluster.scratch().join("file");
     fs::write(&file, bytes(1, 3 << 20)).unwrap();
     for transfer in [
-        format!("key put vol/bucket/@ {}", file.display()),
-        format!("key get --force vol/bucket/@ {}", file.display()),
+        format!("key put {vol}/bucket/@ {}", file.display()),
+        format!("key get --force {vol}/bucket/@ {}", file.display()),
         // With the same replication, a copy transfers no data.
-        "key cp -t RATIS -r ONE vol/bucket @ @-copy".to_owned(),
-        "key rewrite -t RATIS -r ONE vol/bucket/@".to_owned(),
+        format!("key cp -t RATIS -r ONE {vol}/bucket @ @-copy"),
+        format!("key rewrite -t RATIS -r ONE {vol}/bucket/@"),
     ] {
         let shown = on_terminal(&cluster, &transfer.replace('@', "shown"), "");
         assert!(shown.contains("/3.00 MiB"), "{transfer}: {shown:?}");
@@ -57,12 +54,13 @@ fn transfers_draw_a_progress_bar_on_a_terminal_and_none_in_a_pipe() {
 
 #[test]
 fn the_interactive_shell_prompts_and_continues_after_an_error() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let input = "volume info missing\nvolume create typed\nexit\n";
-    let shown = on_terminal(&cluster, "--interactive", input);
+    let cluster = Cluster::shared();
+    let typed = cluster.unique("typed");
+    let input = format!("volume info missing\nvolume create {typed}\nexit\n");
+    let shown = on_terminal(&cluster, "--interactive", &input);
     assert_eq!(shown.matches("ozone sh> ").count(), 3, "{shown}");
     assert!(shown.contains("VOLUME_NOT_FOUND"), "{shown}");
-    cluster.sh("volume info typed");
+    cluster.sh(&format!("volume info {typed}"));
 }
 
 #[test]
@@ -91,25 +89,29 @@ fn bash_completes_commands_and_options() {
 
 #[test]
 fn the_prompt_of_a_recursive_delete_has_line_breaks_on_a_terminal() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    cluster.bucket("vol", "bucket");
-    let shown = on_terminal(&cluster, "bucket delete -r vol/bucket", "no\n");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    cluster.bucket(&vol, "bucket");
+    let shown = on_terminal(&cluster, &format!("bucket delete -r {vol}/bucket"), "no\n");
     assert!(shown.contains("recursively.\r\nThere is"), "{shown:?}");
 }
 
 #[test]
 fn a_listing_is_a_table_on_a_terminal_and_json_for_scripts() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    cluster.bucket("vol", "bucket");
-    cluster.sh("bucket lifecycle set vol/bucket --id logs --expire 365");
-    let list = "bucket lifecycle list vol/bucket";
-    let shown = on_terminal(&cluster, list, "");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    cluster.bucket(&vol, "bucket");
+    cluster.sh(&format!(
+        "bucket lifecycle set {vol}/bucket --id logs --expire 365"
+    ));
+    let list = format!("bucket lifecycle list {vol}/bucket");
+    let shown = on_terminal(&cluster, &list, "");
     assert!(
         shown.contains("EXPIRE") && shown.contains("days=365"),
         "{shown}"
     );
     let asked = on_terminal(&cluster, &format!("{list} --json"), "");
-    for json in [asked, cluster.sh(list)] {
+    for json in [asked, cluster.sh(&list)] {
         assert!(json.contains("\"logs\""), "{json}");
     }
 }

@@ -11,15 +11,18 @@ use ozone_tests::shell::run;
 use ozone_tests::{Cluster, ClusterOptions};
 use serde_json::Value;
 
-/// Starts a cluster whose bucket `s3v/work` keeps deleted files. Returns its directory too.
-fn start(layout: &str) -> (Cluster, PathBuf) {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    cluster.sh("volume create s3v");
+fn shared() -> Cluster {
+    Cluster::shared_with(ClusterOptions::single_replica())
+}
+
+/// Creates a bucket in `s3v` that keeps deleted files. Returns its name and its directory.
+fn create_bucket(cluster: &Cluster, layout: &str) -> (String, PathBuf) {
+    let work = cluster.unique("work");
     cluster.sh(&format!(
-        "bucket create --layout {layout} --undelete 1d s3v/work"
+        "bucket create --layout {layout} --undelete 1d s3v/{work}"
     ));
-    let dir = cluster.mountpoint().join("s3v/work");
-    (cluster, dir)
+    let dir = cluster.mountpoint().join("s3v").join(&work);
+    (work, dir)
 }
 
 fn undelete(cluster: &Cluster, line: &str) -> String {
@@ -66,8 +69,8 @@ fn make_tree(top: &Path, files: usize) {
 }
 
 /// Deletes a tree in each way, and compares the restored one with its source.
-fn restore_trees(files: usize) {
-    let (cluster, dir) = start("fso");
+fn restore_trees(cluster: &Cluster, files: usize) {
+    let (work, dir) = create_bucket(cluster, "fso");
     let (source, tree) = (cluster.scratch().join("source/"), dir.join("tree"));
     make_tree(&source, files);
     let rsync = |options: &str| {
@@ -75,58 +78,64 @@ fn restore_trees(files: usize) {
         run(&dir, "rsync", &[options, "--delete", paths[0], paths[1]])
     };
     rsync("-aHAX");
-    let s3 = S3::of(&cluster, "root");
+    let s3 = S3::of(cluster, "root");
+    let (url, address) = (format!("s3://{work}/tree/"), format!("/s3v/{work}/tree"));
     for way in ["rm", "aws", "fs"] {
         // A shell in the tree keeps the kernel's inode of the removed directory.
         let _inside = File::open(tree.join("d0")).unwrap();
         match way {
             "rm" => run(&dir, "rm", &["-rf", "tree"]),
-            "aws" => s3.aws(&["s3", "rm", "--recursive", "--quiet", "s3://work/tree/"]),
-            _ => cluster.succeed(&["fs", "-rm", "-r", "-skipTrash", "/s3v/work/tree"]),
+            "aws" => s3.aws(&["s3", "rm", "--recursive", "--quiet", &url]),
+            _ => cluster.succeed(&["fs", "-rm", "-r", "-skipTrash", &address]),
         };
         assert!(!tree.join("d0/e0/f0").exists(), "{way}");
-        undelete(&cluster, tree.to_str().unwrap());
+        undelete(cluster, tree.to_str().unwrap());
         assert_eq!(rsync("-aHAXncOi"), "", "{way}");
         assert_eq!(
-            undelete(&cluster, "--list --json /s3v/work").trim(),
+            undelete(cluster, &format!("--list --json /s3v/{work}")).trim(),
             "[ ]",
             "{way}"
         );
     }
-    cluster.succeed(&["admin", "fsck", "--deep", "/s3v/work"]);
+    cluster.succeed(&["admin", "fsck", "--deep", &format!("/s3v/{work}")]);
 }
 
 #[test]
 fn a_small_tree_comes_back_after_rm_s3_and_hadoop() {
-    restore_trees(60);
+    restore_trees(&shared(), 60);
 }
 
 #[test]
 fn twenty_thousand_files_come_back_after_rm_s3_and_hadoop() {
-    restore_trees(20_000);
+    let cluster = Cluster::start(ClusterOptions::single_replica());
+    cluster.sh("volume create s3v");
+    restore_trees(&cluster, 20_000);
 }
 
 #[test]
 fn older_contents_are_listed_restored_beside_the_file_and_purged() {
     for layout in ["fso", "obs"] {
-        let (cluster, dir) = start(layout);
+        let cluster = shared();
+        let (work, dir) = create_bucket(&cluster, layout);
         let s3 = S3::of(&cluster, "root");
         let headers = [("x-amz-meta-colour", "blue"), ("x-amz-tagging", "team=a")];
-        let first = s3.call_with_headers(("PUT", "/work/d/key", &[]), &headers, b"first");
-        s3.call("PUT", "/work/d/key", b"second");
-        s3.call("PUT", "/work/d/key", b"third");
-        assert!(refusal(&cluster, "/s3v/work/d/key").contains("--to"));
+        let first =
+            s3.call_with_headers(("PUT", &format!("/{work}/d/key"), &[]), &headers, b"first");
+        s3.call("PUT", &format!("/{work}/d/key"), b"second");
+        s3.call("PUT", &format!("/{work}/d/key"), b"third");
+        assert!(refusal(&cluster, &format!("/s3v/{work}/d/key")).contains("--to"));
         let listed: Value =
-            serde_json::from_str(&undelete(&cluster, "--list --json /s3v/work/d")).unwrap();
+            serde_json::from_str(&undelete(&cluster, &format!("--list --json /s3v/{work}/d")))
+                .unwrap();
         assert_eq!([&listed[0]["size"], &listed[1]["size"]], [6, 5]);
         undelete(
             &cluster,
             &format!(
-                "/s3v/work/d/key --id {} --to /s3v/work/d/old",
+                "/s3v/{work}/d/key --id {} --to /s3v/{work}/d/old",
                 listed[1]["id"]
             ),
         );
-        let old = s3.call("GET", "/work/d/old", b"");
+        let old = s3.call("GET", &format!("/{work}/d/old"), b"");
         assert_eq!(old.header("etag"), first.header("etag"));
         assert_eq!(
             [
@@ -138,10 +147,10 @@ fn older_contents_are_listed_restored_beside_the_file_and_purged() {
         assert_eq!(fs::read(dir.join("d/old")).unwrap(), b"first");
         assert_eq!(fs::read(dir.join("d/key")).unwrap(), b"third");
         assert_eq!(
-            undelete(&cluster, "--purge /s3v/work/d"),
+            undelete(&cluster, &format!("--purge /s3v/{work}/d")),
             "Purged 1 name.\n"
         );
-        assert!(refusal(&cluster, "/s3v/work/d").contains("no such deleted file"));
+        assert!(refusal(&cluster, &format!("/s3v/{work}/d")).contains("no such deleted file"));
 
         // A log that is deleted while it is written, in a directory that is in use.
         fs::create_dir(dir.join("logs")).unwrap();
@@ -155,52 +164,69 @@ fn older_contents_are_listed_restored_beside_the_file_and_purged() {
         let _inside = File::open(dir.join("logs")).unwrap();
         fs::remove_dir_all(dir.join("logs")).unwrap();
         log.write_all(b"while deleted ").unwrap();
-        undelete(&cluster, "/s3v/work/logs");
+        undelete(&cluster, &format!("/s3v/{work}/logs"));
         log.write_all(b"after").unwrap();
         assert_eq!(fs::metadata(dir.join("logs/log")).unwrap().nlink(), 1);
         log.sync_all().unwrap();
         drop(log);
         let content = fs::read(dir.join("logs/log")).unwrap();
-        assert_eq!(s3.call("GET", "/work/logs/log", b"").body, content);
+        assert_eq!(
+            s3.call("GET", &format!("/{work}/logs/log"), b"").body,
+            content
+        );
         match layout {
             "fso" => assert_eq!(content, b"before while deleted after"),
             // A copy has come back.
             _ => assert!(content.starts_with(b"before ") && !content.ends_with(b"after")),
         }
         fs::write(dir.join("logs/next"), "new").unwrap();
-        cluster.succeed(&["admin", "fsck", "--deep", "/s3v/work"]);
+        cluster.succeed(&["admin", "fsck", "--deep", &format!("/s3v/{work}")]);
     }
 }
 
 #[test]
 fn a_directory_comes_back_with_its_quota_and_errors_name_their_remedies() {
-    let (cluster, dir) = start("fso");
+    let cluster = shared();
+    let (work, dir) = create_bucket(&cluster, "fso");
     fs::create_dir(dir.join("d")).unwrap();
     fs::write(dir.join("d/a"), "a").unwrap();
-    cluster.sh("key setquota s3v/work/d --namespace-quota 1");
+    cluster.sh(&format!("key setquota s3v/{work}/d --namespace-quota 1"));
     fs::remove_dir_all(dir.join("d")).unwrap();
-    assert!(refusal(&cluster, "/s3v/work/d --to /s3v/other/d").contains("stays in its bucket"));
-    assert!(refusal(&cluster, "/s3v/work/d --to /s3v/work/x/d").contains("create it"));
-    assert_eq!(undelete(&cluster, "/s3v/work/d"), "Restored 2 names.\n");
+    assert!(
+        refusal(&cluster, &format!("/s3v/{work}/d --to /s3v/other/d"))
+            .contains("stays in its bucket")
+    );
+    assert!(
+        refusal(&cluster, &format!("/s3v/{work}/d --to /s3v/{work}/x/d")).contains("create it")
+    );
+    assert_eq!(
+        undelete(&cluster, &format!("/s3v/{work}/d")),
+        "Restored 2 names.\n"
+    );
     assert_eq!(
         File::create(dir.join("d/b")).unwrap_err().kind(),
         std::io::ErrorKind::QuotaExceeded
     );
 
-    cluster.sh("bucket create s3v/plain");
-    assert!(refusal(&cluster, "/s3v/plain/f").contains("bucket update s3v/plain --undelete 1d"));
+    let plain = cluster.unique("plain");
+    cluster.sh(&format!("bucket create s3v/{plain}"));
+    assert!(
+        refusal(&cluster, &format!("/s3v/{plain}/f"))
+            .contains(&format!("bucket update s3v/{plain} --undelete 1d"))
+    );
 }
 
 #[test]
 fn a_tree_gets_no_log_of_a_database_that_exists() {
-    let (cluster, dir) = start("fso");
+    let cluster = shared();
+    let (work, dir) = create_bucket(&cluster, "fso");
     fs::create_dir_all(dir.join("d/travel")).unwrap();
     for name in ["d/a.db", "d/a.db-journal", "d/travel-journal"] {
         write_durably(&dir.join(name), b"old").unwrap();
         fs::remove_file(dir.join(name)).unwrap();
     }
     fs::write(dir.join("d/a.db"), "new").unwrap();
-    assert!(refusal(&cluster, "/s3v/work/d").contains("damage the database"));
+    assert!(refusal(&cluster, &format!("/s3v/{work}/d")).contains("damage the database"));
     assert!(!dir.join("d/a.db-journal").exists() && dir.join("d/travel-journal").exists());
 }
 
@@ -212,7 +238,8 @@ fn a_database_that_a_backup_has_replaced_comes_back_without_its_earlier_wal() {
         "mv d earlier; mv backup d",
     ];
     for layout in ["fso", "obs"] {
-        let (cluster, dir) = start(layout);
+        let cluster = shared();
+        let (work, dir) = create_bucket(&cluster, layout);
         for (n, replacement) in replacements.iter().enumerate() {
             let script = format!(
                 "mkdir -p {n}/d {n}/backup; cd {n}
@@ -220,7 +247,7 @@ fn a_database_that_a_backup_has_replaced_comes_back_without_its_earlier_wal() {
                 cp d/a.db backup; sync backup/a.db; sqlite3 d/a.db 'delete from t'; {replacement}; rm -r d"
             );
             run(&dir, "sh", &["-ec", &script]);
-            undelete(&cluster, &format!("/s3v/work/{n}/d"));
+            undelete(&cluster, &format!("/s3v/{work}/{n}/d"));
             let rows = run(
                 &dir,
                 "sqlite3",
@@ -233,7 +260,8 @@ fn a_database_that_a_backup_has_replaced_comes_back_without_its_earlier_wal() {
 
 #[test]
 fn a_wal_is_skipped_if_it_or_its_database_has_changed_after_the_other_went() {
-    let (cluster, dir) = start("fso");
+    let cluster = shared();
+    let (work, dir) = create_bucket(&cluster, "fso");
     let later_database = "rm d/a.db; sync d; sqlite3 d/a.db 'pragma journal_mode=wal; create table t(a)'; mv d/a.db new; rm -r d";
     let hard_link =
         "ln d/a.db link; rm d/a.db d/a.db-wal; sync d; sqlite3 link 'create table t(a)'; rmdir d";
@@ -244,7 +272,7 @@ fn a_wal_is_skipped_if_it_or_its_database_has_changed_after_the_other_went() {
             write_durably(&dir.join(name), b"").unwrap();
         }
         run(&dir, "sh", &["-ec", script]);
-        assert!(refusal(&cluster, &format!("/s3v/work/{n}/d")).contains("damage the database"));
+        assert!(refusal(&cluster, &format!("/s3v/{work}/{n}/d")).contains("damage the database"));
         assert!(dir.join("d/a.db").exists() && !dir.join("d/a.db-wal").exists());
     }
 }
@@ -252,7 +280,8 @@ fn a_wal_is_skipped_if_it_or_its_database_has_changed_after_the_other_went() {
 #[test]
 fn a_file_that_is_being_written_comes_back_with_its_unpublished_bytes() {
     for layout in ["fso", "obs"] {
-        let (cluster, dir) = start(layout);
+        let cluster = shared();
+        let (work, dir) = create_bucket(&cluster, layout);
         fs::create_dir(dir.join("d")).unwrap();
         write_durably(&dir.join("d/grown"), b"old ").unwrap();
         let files = ["d/grown", "d/new"].map(|name| {
@@ -268,17 +297,17 @@ fn a_file_that_is_being_written_comes_back_with_its_unpublished_bytes() {
         // A read by another mount makes the writer commit, but not publish.
         let other = cluster.mount_again();
         assert_eq!(
-            fs::read(other.path().join("s3v/work/d/grown")).unwrap(),
+            fs::read(other.path().join(format!("s3v/{work}/d/grown"))).unwrap(),
             b"old line"
         );
         assert_eq!(
-            fs::read(other.path().join("s3v/work/d/new")).unwrap(),
+            fs::read(other.path().join(format!("s3v/{work}/d/new"))).unwrap(),
             b"line"
         );
         fs::remove_dir_all(dir.join("d")).unwrap();
         drop(files);
-        undelete(&cluster, "/s3v/work/d");
-        let found = ["grown", "new"].map(|it| cluster.sh(&format!("key cat s3v/work/d/{it}")));
+        undelete(&cluster, &format!("/s3v/{work}/d"));
+        let found = ["grown", "new"].map(|it| cluster.sh(&format!("key cat s3v/{work}/d/{it}")));
         assert_eq!(found, ["old line", "line"], "{layout}");
     }
 }
@@ -286,9 +315,10 @@ fn a_file_that_is_being_written_comes_back_with_its_unpublished_bytes() {
 #[test]
 fn a_rename_over_a_file_that_is_being_written_keeps_its_unpublished_bytes() {
     for layout in ["fso", "obs"] {
-        let (cluster, dir) = start(layout);
+        let cluster = shared();
+        let (work, dir) = create_bucket(&cluster, layout);
         let other = cluster.mount_again();
-        let far = other.path().join("s3v/work");
+        let far = other.path().join(format!("s3v/{work}"));
         for (name, renamer) in [("near", &dir), ("far", &far)] {
             write_durably(&dir.join(name), b"old ").unwrap();
             write_durably(&renamer.join("next"), b"next").unwrap();
@@ -299,20 +329,21 @@ fn a_rename_over_a_file_that_is_being_written_keeps_its_unpublished_bytes() {
             drop(file);
             undelete(
                 &cluster,
-                &format!("/s3v/work/{name} --to /s3v/work/{name}.1"),
+                &format!("/s3v/{work}/{name} --to /s3v/{work}/{name}.1"),
             );
-            let found = ["", ".1"].map(|it| cluster.sh(&format!("key cat s3v/work/{name}{it}")));
+            let found = ["", ".1"].map(|it| cluster.sh(&format!("key cat s3v/{work}/{name}{it}")));
             assert_eq!(found, ["next", "old line"], "{layout} {name}");
         }
-        cluster.succeed(&["admin", "fsck", "--deep", "/s3v/work"]);
+        cluster.succeed(&["admin", "fsck", "--deep", &format!("/s3v/{work}")]);
     }
 }
 
 #[test]
 fn the_removal_of_a_half_edited_file_keeps_its_intact_object_too() {
-    let (cluster, dir) = start("obs");
+    let cluster = shared();
+    let (work, dir) = create_bucket(&cluster, "obs");
     let other = cluster.mount_again();
-    let far = other.path().join("s3v/work");
+    let far = other.path().join(format!("s3v/{work}"));
     for (name, script) in [("removed", "rm removed"), ("replaced", "mv next replaced")] {
         write_durably(&dir.join(name), b"intact").unwrap();
         write_durably(&far.join("next"), b"next").unwrap();
@@ -322,28 +353,30 @@ fn the_removal_of_a_half_edited_file_keeps_its_intact_object_too() {
         run(&far, "sh", &["-c", script]);
         drop(file);
         let found = [1, 2].map(|copy| {
-            let path = format!("/s3v/work/{name}");
+            let path = format!("/s3v/{work}/{name}");
             undelete(&cluster, &format!("{path} --to {path}.{copy}"));
             cluster.sh(&format!("key cat {path}.{copy}"))
         });
         assert_eq!(found, ["EDtact", "intact"], "{name}");
     }
-    cluster.succeed(&["admin", "fsck", "--deep", "/s3v/work"]);
+    cluster.succeed(&["admin", "fsck", "--deep", &format!("/s3v/{work}")]);
 }
 
 #[test]
 fn a_database_gets_its_wal_under_a_new_path_although_another_has_the_old_one() {
-    let (cluster, dir) = start("fso");
+    let cluster = shared();
+    let (work, dir) = create_bucket(&cluster, "fso");
     let script =
         "mkdir d; echo 1 >d/a.db; echo 2 >d/a.db-wal; sync d/*; rm -r d; mkdir d; echo 3 >d/a.db";
     run(&dir, "sh", &["-ec", script]);
-    undelete(&cluster, "/s3v/work/d --to /s3v/work/e");
+    undelete(&cluster, &format!("/s3v/{work}/d --to /s3v/{work}/e"));
     assert_eq!(run(&dir, "cat", &["e/a.db", "e/a.db-wal"]), "1\n2\n");
 }
 
 #[test]
 fn a_relative_path_that_is_taken_for_an_address_gets_a_hint() {
-    let (cluster, _) = start("fso");
+    let cluster = shared();
+    create_bucket(&cluster, "fso");
     for path in ["project/src/a", ".cache/src/a"] {
         let said = refusal(&cluster, path);
         assert!(said.contains(&format!("give ./{path}")), "{said}");

@@ -27,12 +27,12 @@ fn without_timeout(options: ClusterOptions) -> Cluster {
     Cluster::start(options.evicting_after(Duration::from_secs(36_000)))
 }
 
-/// Starts a process that locks [`KEY`], and then prints a line.
-fn lock(mount: &Path) -> Background {
+/// Starts a process that locks a file, and then prints a line.
+fn lock(file: &Path) -> Background {
     let mut flock = Command::new("flock");
     flock
         .arg("--no-fork")
-        .arg(mount.join(KEY))
+        .arg(file)
         .args(["sh", "-c", "echo; read -r _"]);
     Background::start(flock)
 }
@@ -117,16 +117,18 @@ fn a_reader_fails_rather_than_pass_writes_that_a_live_mount_cannot_store() {
 
 #[test]
 fn a_wait_for_a_lock_names_the_process_that_holds_it() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let key = format!("{vol}/bucket/key");
     let (doctor, second) = (cluster.doctor(), cluster.mount_again());
-    write_durably(&cluster.bucket("vol", "bucket").join("key"), b"").unwrap();
-    let mut holder = lock(&cluster.mountpoint());
+    write_durably(&cluster.bucket(&vol, "bucket").join("key"), b"").unwrap();
+    let mut holder = lock(&cluster.mountpoint().join(&key));
     holder.await_output();
-    let mut waiter = lock(second.path());
+    let mut waiter = lock(&second.path().join(&key));
     let process = format!("Process {} holds it", holder.pid());
     let found = doctor.finds(
         "lock_wait",
-        &[second.path().to_str().unwrap(), KEY, &process],
+        &[second.path().to_str().unwrap(), &key, &process],
     );
     assert!(
         found
@@ -146,9 +148,9 @@ fn an_operator_finds_and_evicts_the_holder_of_a_lock_and_an_event_names_the_file
     });
     let second = cluster.mount_again();
     write_durably(&cluster.bucket("vol", "bucket").join("key"), b"").unwrap();
-    let mut holder = lock(second.path());
+    let mut holder = lock(&second.path().join(KEY));
     holder.await_output();
-    let mut waiter = lock(&cluster.mountpoint());
+    let mut waiter = lock(&cluster.mountpoint().join(KEY));
     let held = format!("process {} has a write lock on /{KEY}", holder.pid());
     let place = second.path().to_str().unwrap();
     wait_for(TIMEOUT, || {

@@ -28,8 +28,9 @@ fn names(dir: &Path) -> BTreeSet<String> {
 
 #[test]
 fn a_listed_directory_is_served_from_memory_until_another_mount_changes_it() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let here = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let here = cluster.bucket(&vol, "bucket");
     // More than two pages.
     let mut expected: BTreeSet<_> = (0..2500).map(|n| format!("file{n}")).collect();
     cluster.await_delegation(&here);
@@ -37,7 +38,7 @@ fn a_listed_directory_is_served_from_memory_until_another_mount_changes_it() {
         File::create(here.join(name)).unwrap();
     }
     let second = cluster.mount_again();
-    let there = second.path().join("vol/bucket");
+    let there = second.path().join(format!("{vol}/bucket"));
     let requests = || ["ReadDir", "Lookup", "GetAttr"].map(|op| cluster.om_requests(op));
     wait_for(TIMEOUT, || {
         assert_eq!(names(&there), expected);
@@ -82,8 +83,8 @@ fn the_next_page_of_a_listing_is_requested_before_the_program_reaches_it() {
 
 #[test]
 fn written_files_are_read_without_requests() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let bucket = cluster.bucket(&cluster.volume(), "bucket");
     within_requests(&cluster, &bucket, (&["Open", "GetExtents"], 10), |dir| {
         let path = |n: u64| dir.join(n.to_string());
         (0..300).for_each(|n| fs::write(path(n), bytes(n, 4096)).unwrap());
@@ -123,9 +124,10 @@ fn files_that_were_fetched_ahead_show_later_changes_by_another_mount() {
 #[test]
 fn small_files_in_snapshots_are_read_in_batches_and_each_from_its_own_snapshot() {
     const FILES: u64 = 400;
-    let cluster = Cluster::start(ClusterOptions::default());
-    let tree = cluster.bucket("vol", "tree");
-    cluster.sh("bucket create --layout OBJECT_STORE /vol/flat");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let tree = cluster.bucket(&vol, "tree");
+    cluster.sh(&format!("bucket create --layout OBJECT_STORE /{vol}/flat"));
     for bucket in ["tree", "flat"] {
         let root = tree.with_file_name(bucket);
         let name = |n: u64| format!("set/{n:03}");
@@ -150,7 +152,7 @@ fn small_files_in_snapshots_are_read_in_batches_and_each_from_its_own_snapshot()
         ] {
             // Each read asks for the snapshot's name while a stall has ended the mount's lease.
             wait_for(TIMEOUT, || {
-                cluster.sh(&format!("snapshot create /vol/{bucket} day{day}"));
+                cluster.sh(&format!("snapshot create /{vol}/{bucket} day{day}"));
                 let past = root.join(format!(".snapshot/day{day}"));
                 day += 1;
                 write(day);
@@ -241,11 +243,12 @@ fn a_file_that_was_opened_locally_outlives_its_deletion_by_another_client() {
 
 #[test]
 fn a_removed_file_can_be_reopened_only_while_it_can_be_read() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let here = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let here = cluster.bucket(&vol, "bucket");
     write_durably(&here.join("file"), b"content").unwrap();
     let second = cluster.mount_again();
-    let there = second.path().join("vol/bucket/file");
+    let there = second.path().join(format!("{vol}/bucket/file"));
     // Like a process between its lookup and its open.
     let found = open(&there, OFlag::O_PATH, Mode::empty()).unwrap();
     let holder = File::open(&there).unwrap();
@@ -299,10 +302,11 @@ fn a_file_that_was_opened_locally_outlives_the_purge_of_its_deleted_tree() {
 
 #[test]
 fn an_open_under_a_directory_delegation_sees_the_buffered_writes_of_another_mount() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let here = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let here = cluster.bucket(&vol, "bucket");
     let second = cluster.mount_again();
-    let mut writer = File::create(second.path().join("vol/bucket/log")).unwrap();
+    let mut writer = File::create(second.path().join(format!("{vol}/bucket/log"))).unwrap();
     for round in 1..=3 {
         writer.write_all(b"x").unwrap();
         fs::metadata(here.join("log")).unwrap();
@@ -358,16 +362,17 @@ fn a_mount_evicts_the_inodes_of_a_large_tree() {
 
 #[test]
 fn a_mount_evicts_the_inodes_of_snapshots_unless_they_are_open() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let bucket = cluster.bucket(&vol, "bucket");
     cluster.await_delegation(&bucket);
     (0..500).for_each(|n| drop(File::create(bucket.join(n.to_string())).unwrap()));
     fs::write(bucket.join("open"), "content").unwrap();
     for n in 0..4 {
-        cluster.sh(&format!("snapshot create vol/bucket snap{n}"));
+        cluster.sh(&format!("snapshot create {vol}/bucket snap{n}"));
     }
     let second = cluster.mount_again_with("cached_inodes=200");
-    let snapshots = second.path().join("vol/bucket/.snapshot");
+    let snapshots = second.path().join(format!("{vol}/bucket/.snapshot"));
     let open = File::open(snapshots.join("snap0/open")).unwrap();
     let walk = || shell::run(&snapshots, "find", &["-type", "f", "-printf", "%i %s %p\n"]);
     let first = walk();

@@ -5,32 +5,38 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
-use ozone_tests::cluster::SecondMount;
+use ozone_tests::cluster::{EVICTION_MESSAGE, SecondMount};
 use ozone_tests::content::{number, write_durably};
 use ozone_tests::layout::link_count;
+use ozone_tests::ports::free_ports;
 use ozone_tests::wait::SetOnDrop;
-use ozone_tests::{Cluster, ClusterOptions};
+use ozone_tests::{Cluster, metrics};
 
 /// One bucket on two mounts.
 struct TwoMounts {
-    cluster: Cluster,
     here: PathBuf,
     there: PathBuf,
     second: SecondMount,
+    cluster: Cluster,
 }
 
 fn setup() -> TwoMounts {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let here = cluster.bucket("vol", "bucket");
-    let second = cluster.mount_again();
-    let there = second.path().join("vol/bucket");
+    setup_with("rw")
+}
+
+/// The options are those of the second mount.
+fn setup_with(options: &str) -> TwoMounts {
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let here = cluster.bucket(&vol, "bucket");
+    let second = cluster.mount_again_with(options);
+    let there = second.path().join(format!("{vol}/bucket"));
     TwoMounts {
-        cluster,
         here,
         there,
         second,
+        cluster,
     }
 }
 
@@ -137,26 +143,21 @@ fn cached_pages_are_invalidated_when_another_mount_gets_the_delegation() {
 fn cli_changes_are_immediately_visible_on_mounts() {
     let mounts = setup();
     let local = mounts.cluster.scratch().join("local");
+    let key = format!("{}/bucket/key", mounts.cluster.volume());
     for round in 0..5 {
         let (here, there) = (mounts.here.join("key"), mounts.there.join("key"));
         assert!(absent(&here) && absent(&there));
         fs::write(&local, format!("round {round}")).unwrap();
-        let put = mounts.cluster.ozone(&[
-            "sh",
-            "key",
-            "put",
-            "vol/bucket/key",
-            local.to_str().unwrap(),
-        ]);
+        let put = mounts
+            .cluster
+            .ozone(&["sh", "key", "put", &key, local.to_str().unwrap()]);
         assert!(put.status.success(), "{put:?}");
         assert_eq!(fs::read_to_string(&here).unwrap(), format!("round {round}"));
         assert_eq!(
             fs::read_to_string(&there).unwrap(),
             format!("round {round}")
         );
-        let deleted = mounts
-            .cluster
-            .ozone(&["sh", "key", "delete", "vol/bucket/key"]);
+        let deleted = mounts.cluster.ozone(&["sh", "key", "delete", &key]);
         assert!(deleted.status.success(), "{deleted:?}");
     }
 }
@@ -164,8 +165,15 @@ fn cli_changes_are_immediately_visible_on_mounts() {
 #[test]
 fn concurrent_creates_in_one_directory_do_not_wait_for_lease_expiry() {
     const FILES: usize = 200;
-    let mounts = setup();
-    let started = Instant::now();
+    let port = free_ports(1)[0];
+    let mounts = setup_with(&format!("metrics=127.0.0.1:{port}"));
+    // A mount has waited for the end of a lease in its kernel, or the OM has given up the leases of a mount.
+    let expiries = || {
+        let waits = [mounts.cluster.om_http(), port]
+            .map(|port| metrics::sum(port, "fs_dentry_expiry_waits_total", &[]));
+        waits.iter().sum::<u64>() + mounts.cluster.metric_sum("om_cache_resets_total")
+    };
+    let before = expiries();
     let create = |dir: &Path, prefix: &str| {
         for n in 0..FILES {
             fs::write(dir.join(format!("{prefix}{n}")), b"x").unwrap();
@@ -175,8 +183,9 @@ fn concurrent_creates_in_one_directory_do_not_wait_for_lease_expiry() {
         scope.spawn(|| create(&mounts.here, "here"));
         scope.spawn(|| create(&mounts.there, "there"));
     });
-    // If each conflict waited for the 1 s lease to expire, this would take twice the limit.
-    assert!(started.elapsed() < Duration::from_secs(FILES as u64));
+    // If each conflict waited for a lease to expire, there would be one for each file. A stall of the machine causes a few.
+    let expired = expiries() - before;
+    assert!(expired < FILES as u64 / 2, "{expired} leases have expired");
     assert_eq!(names(&mounts.here).len(), 2 * FILES);
     assert_eq!(names(&mounts.there).len(), 2 * FILES);
 }
@@ -242,9 +251,9 @@ fn a_killed_mount_blocks_writers_only_briefly() {
     write_durably(&mounts.here.join("f"), b"1").unwrap();
     assert_eq!(fs::read(mounts.there.join("f")).unwrap(), b"1");
     mounts.second.kill9();
-    let started = Instant::now();
     fs::write(mounts.here.join("f"), b"2").unwrap();
-    assert!(started.elapsed() < Duration::from_secs(20));
+    // A writer that waits for more than the lease of the dead mount waits for its eviction.
+    assert!(!mounts.cluster.log().contains(EVICTION_MESSAGE));
 }
 
 #[test]

@@ -208,12 +208,12 @@ fn a_copy_has_the_redundancy_the_secrets_and_the_quota_of_its_bucket() {
 
 #[test]
 fn a_fragmented_file_is_copied_out_of_a_snapshot_by_pages_with_its_holes() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::shared();
     let s3 = S3::of(&cluster, "root");
-    cluster.sh("volume create s3v");
-    cluster.sh("bucket create s3v/tree");
+    let (tree, copies) = (cluster.unique("tree"), cluster.om_requests("CopyRange"));
+    cluster.sh(&format!("bucket create s3v/{tree}"));
     let volume = cluster.mountpoint().join("s3v");
-    let file = File::create(volume.join("tree/key")).unwrap();
+    let file = File::create(volume.join(format!("{tree}/key"))).unwrap();
     let mut content = bytes(3, 4110 * 256);
     for (n, piece) in (0..).zip(content.chunks_mut(256)) {
         piece[..192].fill(0);
@@ -221,10 +221,11 @@ fn a_fragmented_file_is_copied_out_of_a_snapshot_by_pages_with_its_holes() {
     }
     file.sync_all().unwrap();
     let allocated = file.metadata().unwrap().blocks();
-    cluster.sh("snapshot create s3v/tree old");
+    cluster.sh(&format!("snapshot create s3v/{tree} old"));
     file.set_len(0).unwrap();
+    let (from, prefix) = (format!("{tree}/.snapshot/old/key"), format!("{tree}/copy"));
     for tool in [Tool::Cp, Tool::CopyObject] {
-        let copy = tool.copy(&cluster, &s3, "tree/.snapshot/old/key", "tree/copy");
+        let copy = tool.copy(&cluster, &s3, &from, &prefix);
         assert_eq!(fs::metadata(&copy).unwrap().blocks(), allocated);
         // The second page begins at 1 MiB.
         let (start, mut tail) = (MIB - 4096, Vec::new());
@@ -233,7 +234,7 @@ fn a_fragmented_file_is_copied_out_of_a_snapshot_by_pages_with_its_holes() {
         file.read_to_end(&mut tail).unwrap();
         assert!(tail == content[start..], "{tool:?}");
     }
-    assert!(cluster.om_requests("CopyRange") >= 2);
+    assert!(cluster.om_requests("CopyRange") >= copies + 2);
 }
 
 #[test]
@@ -291,8 +292,8 @@ fn copied_ranges_show_at_once_in_the_caches_of_two_mounts() {
 #[test]
 fn copies_of_small_files_stay_in_the_write_back_queue() {
     const FILES: u64 = 40;
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let bucket = cluster.bucket(&cluster.volume(), "bucket");
     let (source, content) = (bucket.join("source"), bytes(5, 10_000));
     fs::write(&source, &content).unwrap();
     let ops = ["Batch", "Create", "Commit", "CopyRange"];

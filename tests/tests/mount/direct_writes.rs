@@ -53,9 +53,9 @@ assert open("log", "rb").read() == data[:] * 10, "the parts are out of order"
 
 #[test]
 fn the_parts_of_an_asynchronous_append_stay_in_order() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::shared();
     run(
-        &cluster.bucket("vol", "bucket"),
+        &cluster.bucket(&cluster.volume(), "bucket"),
         "python3",
         &["-c", APPENDS],
     );

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nix::unistd::{Whence, lseek};
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Cluster, ClusterOptions, content, metrics};
+use ozone_tests::{Cluster, content, metrics};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const PAGE: usize = 4096;
@@ -42,10 +42,11 @@ fn within(counter: impl Fn() -> u64, limit: u64, mut work: impl FnMut()) {
 
 #[test]
 fn a_commit_keeps_the_map_unless_another_mount_has_written_before_it() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let other = cluster.bucket("vol", "bucket").join("db");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let other = cluster.bucket(&vol, "bucket").join("db");
     let mount = cluster.mount_again_with("direct_io");
-    let path = mount.path().join("vol/bucket/db");
+    let path = mount.path().join(format!("{vol}/bucket/db"));
     let mut pages = Vec::from_iter(content::bytes(1, 512 * PAGE).chunks(PAGE).map(Vec::from));
     fs::write(&path, pages.concat()).unwrap();
     let (file, mut seed) = (open(&path), 1);
@@ -75,8 +76,8 @@ fn a_commit_keeps_the_map_unless_another_mount_has_written_before_it() {
 
 #[test]
 fn the_seeks_in_a_sparse_file_share_one_map_and_follow_writes() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let path = cluster.bucket("vol", "bucket").join("image");
+    let cluster = Cluster::shared();
+    let path = cluster.bucket(&cluster.volume(), "bucket").join("image");
     let file = File::create(&path).unwrap();
     for n in 0..50 {
         let offset = (n * 4 * PAGE) as u64;
@@ -103,14 +104,15 @@ fn the_seeks_in_a_sparse_file_share_one_map_and_follow_writes() {
 
 #[test]
 fn reads_beside_another_writer_come_from_memory_until_it_writes() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let path = cluster.bucket("vol", "bucket").join("table");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let path = cluster.bucket(&vol, "bucket").join("table");
     let mount = cluster.mount_again();
     let data = content::bytes(1, 1024 * PAGE);
     fs::write(&path, &data).unwrap();
     let writer = open(&path);
     writer.sync_all().unwrap();
-    let reader = open(&mount.path().join("vol/bucket/table"));
+    let reader = open(&mount.path().join(format!("{vol}/bucket/table")));
     within(
         || metrics::served_bytes(cluster.om_http()),
         0,
@@ -124,6 +126,6 @@ fn reads_beside_another_writer_come_from_memory_until_it_writes() {
     let new = content::bytes(2, 64 * PAGE);
     store(&writer, 100, &new);
     drop(reader);
-    let reader = open(&mount.path().join("vol/bucket/table"));
+    let reader = open(&mount.path().join(format!("{vol}/bucket/table")));
     assert!(page_of(&reader, 100) == new[..PAGE]);
 }

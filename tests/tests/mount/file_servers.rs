@@ -79,9 +79,11 @@ fn an_overlay_keeps_its_upper_layer_on_the_mount() {
 
 #[test]
 fn an_overlay_keeps_working_while_mounts_contend_for_other_names() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::shared();
     let mounts = [(); 2].map(|()| cluster.mount_again_with("sync"));
-    let [a, b] = mounts.each_ref().map(|mount| mount.path().join("vol"));
+    let [a, b] = mounts
+        .each_ref()
+        .map(|mount| mount.path().join(cluster.volume()));
     assert_eq!(play("contended_overlay", &a, &b), "data\ndata\n");
 }
 
@@ -92,8 +94,8 @@ fn acls_and_set_group_id_behave_as_on_ext4() {
 
 #[test]
 fn a_changed_attribute_is_visible_while_a_commit_is_in_flight() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "one");
+    let cluster = Cluster::shared();
+    let bucket = cluster.bucket(&cluster.volume(), "one");
     cluster.await_delegation(&bucket);
     let seen = play("attributes_during_commits", &bucket, &cluster.mountpoint());
     assert_eq!(seen, "True\n".repeat(100));

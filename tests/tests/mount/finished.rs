@@ -16,11 +16,12 @@ use serde_json::Value;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const LAYOUTS: [&str; 2] = ["fso", "obs"];
 
-/// Creates the bucket `/vol/LAYOUT`, and returns its path in the mount.
+/// Creates the bucket `LAYOUT` in the volume of the test, and returns its path in the mount.
 fn bucket(cluster: &Cluster, layout: &str) -> PathBuf {
-    let volume = cluster.mountpoint().join("vol");
+    let vol = cluster.volume();
+    let volume = cluster.mountpoint().join(&vol);
     fs::create_dir_all(&volume).unwrap();
-    cluster.sh(&format!("bucket create --layout {layout} vol/{layout}"));
+    cluster.sh(&format!("bucket create --layout {layout} {vol}/{layout}"));
     volume.join(layout)
 }
 
@@ -46,8 +47,9 @@ fn writes(history: &str, fields: &[&str]) -> Vec<String> {
 fn await_writes(cluster: &Cluster, layout: &str, fields: &[&str], expected: &[impl AsRef<str>]) {
     let mut expected = Vec::from_iter(expected.iter().map(AsRef::as_ref));
     expected.sort_unstable();
+    let bucket = format!("/{}/{layout}", cluster.volume());
     wait_for(TIMEOUT, || {
-        let history = cluster.succeed(&["history", "--json", &format!("/vol/{layout}")]);
+        let history = cluster.succeed(&["history", "--json", &bucket]);
         let mut found = writes(&history, fields);
         found.sort_unstable();
         let is_complete = found.len() >= expected.len();
@@ -70,14 +72,15 @@ fn write_and_sync(path: PathBuf) -> File {
 
 #[test]
 fn each_way_to_change_a_file_is_announced_once_after_its_close() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
     let input = cluster.scratch().join("input");
     fs::write(&input, "old").unwrap();
     for layout in LAYOUTS {
         let (dir, mut expected) = (bucket(&cluster, layout), Vec::new());
         for name in ["unchanged", "emptied", "appended", "truncated", "mapped"] {
             cluster.sh(&format!(
-                "key put vol/{layout}/old-{name} {}",
+                "key put {vol}/{layout}/old-{name} {}",
                 input.display()
             ));
             expected.push(format!("old-{name} 3"));
@@ -96,7 +99,7 @@ fn each_way_to_change_a_file_is_announced_once_after_its_close() {
 
 #[test]
 fn a_file_is_announced_for_its_writer_beside_a_reader_and_after_a_chmod() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
     for layout in LAYOUTS {
         let dir = bucket(&cluster, layout);
         for open in [dir.parent().unwrap(), &dir] {
@@ -126,9 +129,10 @@ fn a_file_is_announced_for_its_writer_beside_a_reader_and_after_a_chmod() {
 
 #[test]
 fn a_draft_that_another_mount_removes_was_created_by_its_writer() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
     let dir = bucket(&cluster, "obs");
-    cluster.sh("bucket update vol/obs --undelete 1d");
+    cluster.sh(&format!("bucket update {vol}/obs --undelete 1d"));
     for open in [dir.parent().unwrap(), &dir] {
         fs::set_permissions(open, fs::Permissions::from_mode(0o777)).unwrap();
     }
@@ -141,14 +145,14 @@ fn a_draft_that_another_mount_removes_was_created_by_its_writer() {
         .unwrap();
     writer.stdin.as_ref().unwrap().write_all(b"line").unwrap();
     let other = cluster.mount_again();
-    let log = other.path().join("vol/obs/log");
+    let log = other.path().join(format!("{vol}/obs/log"));
     wait_for(TIMEOUT, || {
         let found = fs::read_to_string(&log).map_err(|it| it.to_string())?;
         (found == "line").then_some(()).ok_or(found)
     });
     fs::remove_file(log).unwrap();
     writer.wait().unwrap();
-    let history = cluster.succeed(&["history", "--json", "/vol/obs/log"]);
+    let history = cluster.succeed(&["history", "--json", &format!("/{vol}/obs/log")]);
     let changes = Vec::from_iter(history.lines().map(|line| {
         let entry: Value = serde_json::from_str(line).unwrap();
         format!("{} {}", entry["operation"], entry["user"]).replace('"', "")
@@ -158,11 +162,11 @@ fn a_draft_that_another_mount_removes_was_created_by_its_writer() {
 
 #[test]
 fn the_synced_file_of_a_killed_mount_is_announced() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
     let mut mount = cluster.mount_again();
     let _open = LAYOUTS.map(|layout| {
         bucket(&cluster, layout);
-        let mut file = write_and_sync(mount.path().join("vol").join(layout).join("log"));
+        let mut file = write_and_sync(mount.path().join(cluster.volume()).join(layout).join("log"));
         file.write_all(b" and more").unwrap();
         file.sync_all().unwrap();
         file
@@ -176,7 +180,7 @@ fn the_synced_file_of_a_killed_mount_is_announced() {
 #[test]
 fn small_files_are_announced_without_a_request_of_their_own() {
     const FILES: usize = 300;
-    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
     let dir = bucket(&cluster, "fso");
     let ops = ["Batch", "Create", "Commit", "Release"];
     let fill = |dir: &std::path::Path| {
@@ -195,18 +199,22 @@ fn small_files_are_announced_without_a_request_of_their_own() {
 
 #[test]
 fn the_other_interfaces_announce_each_upload_append_and_truncation_with_its_origin() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
     bucket(&cluster, "fso");
+    let (web, link) = (format!("/{vol}/fso/web"), cluster.unique("link"));
     let hdfs = cluster.webhdfs();
-    hdfs.write("/vol/fso/web", b"one");
-    hdfs.append("/vol/fso/web", b"two");
-    let appended = ozone_fs::fs_with(&cluster, &["-appendToFile", "-", "/vol/fso/web"], b"three");
+    hdfs.write(&web, b"one");
+    hdfs.append(&web, b"two");
+    let appended = ozone_fs::fs_with(&cluster, &["-appendToFile", "-", &web], b"three");
     assert!(appended.status.success(), "{appended:?}");
-    hdfs.ok("POST /vol/fso/web?op=TRUNCATE&newlength=2");
+    hdfs.ok(&format!("POST {web}?op=TRUNCATE&newlength=2"));
     let s3 = S3::of(&cluster, "bilbo");
-    fs::create_dir_all(cluster.mountpoint().join("s3v")).unwrap();
-    cluster.sh("bucket link vol/fso s3v/link");
-    assert_eq!(s3.call("PUT", "/link/object", b"text").status, 200);
+    cluster.sh(&format!("bucket link {vol}/fso s3v/{link}"));
+    assert_eq!(
+        s3.call("PUT", &format!("/{link}/object"), b"text").status,
+        200
+    );
     let expected = [
         "web 3 root 127.0.0.1 httpfs",
         "web 6 root 127.0.0.1 httpfs",

@@ -12,23 +12,24 @@ use ozone_tests::{Cluster, ClusterOptions};
 
 const MIB: usize = 1 << 20;
 
-/// Waits until `vol/NAME` keeps so many files and bytes.
+/// Waits until the bucket `name` keeps so many files and bytes.
 fn await_kept(cluster: &Cluster, name: &str, expected: [usize; 2]) {
     wait_for(Duration::from_secs(60), || {
-        let info = cluster.sh(&format!("bucket info vol/{name}"));
+        let info = cluster.sh(&format!("bucket info {}/{name}", cluster.volume()));
         (parse_kept(&info) == expected).then_some(()).ok_or(info)
     });
 }
 
 #[test]
 fn files_that_a_mount_removes_or_overwrites_are_kept_until_their_time_or_the_setting_ends() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    cluster.sh("volume create vol");
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
+    cluster.sh(&format!("volume create {vol}"));
     for (layout, end) in [("fso", "--undelete 1s"), ("obs", "--undelete off")] {
         cluster.sh(&format!(
-            "bucket create --layout {layout} --undelete 1d vol/{layout}"
+            "bucket create --layout {layout} --undelete 1d {vol}/{layout}"
         ));
-        let at = |name| cluster.mountpoint().join("vol").join(layout).join(name);
+        let at = |name| cluster.mountpoint().join(&vol).join(layout).join(name);
         for (name, size) in [
             ("removed", 1),
             ("emptied", 10),
@@ -41,16 +42,17 @@ fn files_that_a_mount_removes_or_overwrites_are_kept_until_their_time_or_the_set
         fs::write(at("emptied"), "new").unwrap();
         fs::rename(at("new"), at("target")).unwrap();
         await_kept(&cluster, layout, [3, 111]);
-        cluster.sh(&format!("bucket update {end} vol/{layout}"));
+        cluster.sh(&format!("bucket update {end} {vol}/{layout}"));
         await_kept(&cluster, layout, [0, 0]);
     }
 }
 
 #[test]
 fn a_long_map_is_kept_whole_although_it_is_truncated_in_steps() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    let path = cluster.bucket("vol", "bucket").join("image");
-    cluster.sh("bucket update --undelete 1d vol/bucket");
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
+    let path = cluster.bucket(&vol, "bucket").join("image");
+    cluster.sh(&format!("bucket update --undelete 1d {vol}/bucket"));
     let file = File::create(&path).unwrap();
     for n in 0..600 {
         file.write_all_at(b"x", n << 30).unwrap();
@@ -98,14 +100,17 @@ for _ in range(12):
 
 #[test]
 fn kept_files_and_the_journal_level_off_under_sqlite_and_repeated_builds() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    let bucket = cluster.bucket("vol", "bucket");
-    cluster.sh("bucket update --undelete 1d --journal-size 64KB vol/bucket");
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
+    let (bucket, address) = (cluster.bucket(&vol, "bucket"), format!("{vol}/bucket"));
+    cluster.sh(&format!(
+        "bucket update --undelete 1d --journal-size 64KB {address}"
+    ));
     let count = |args: &[&str]| cluster.ozone(args).stdout.split(|it| *it == b'\n').count();
     let [early, late] = [(); 2].map(|()| {
         run(&bucket, "python3", &["-c", CHURN]);
-        let names = count(&["undelete", "--list", "vol/bucket"]);
-        (names, count(&["history", "--json", "vol/bucket"]))
+        let names = count(&["undelete", "--list", &address]);
+        (names, count(&["history", "--json", &address]))
     });
     // Four each of the objects, their two directories and SQLite's journal; and the table's header.
     assert!((4 * 33..4 * 33 + 4).contains(&early.0), "{early:?}");

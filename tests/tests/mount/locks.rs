@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use nix::sys::signal::Signal;
 use ozone_tests::cluster::{Paused, SecondMount};
-use ozone_tests::{Cluster, ClusterOptions, content};
+use ozone_tests::{Cluster, content};
 
 use self::program::{Program, signal, wait_until};
 
@@ -22,15 +22,15 @@ struct TwoMounts {
 }
 
 impl TwoMounts {
-    fn start() -> Self {
-        Self::with(ClusterOptions::default())
+    fn shared() -> Self {
+        Self::on(Cluster::shared())
     }
 
-    fn with(options: ClusterOptions) -> Self {
-        let cluster = Cluster::start(options);
-        let first = cluster.bucket("vol", "bucket");
+    fn on(cluster: Cluster) -> Self {
+        let vol = cluster.volume();
+        let first = cluster.bucket(&vol, "bucket");
         let second = cluster.mount_again();
-        let buckets = [first, second.path().join("vol/bucket")];
+        let buckets = [first, second.path().join(format!("{vol}/bucket"))];
         Self {
             second,
             cluster,
@@ -67,7 +67,7 @@ fn await_lock_delegation(cluster: &Cluster, program: &Program) {
 
 #[test]
 fn random_lock_requests_on_two_mounts_have_the_same_results_as_on_a_local_disk() {
-    let two = TwoMounts::start();
+    let two = TwoMounts::shared();
     let mounted = two.open("file", [0, 0, 1]);
     let local = [(); 3].map(|()| Program::open(&two.cluster.scratch().join("file")));
     let random = content::bytes(19, rounds() * 60 * 6);
@@ -92,7 +92,7 @@ fn random_lock_requests_on_two_mounts_have_the_same_results_as_on_a_local_disk()
 
 #[test]
 fn a_mount_alone_locks_in_memory_and_another_mount_sees_those_locks() {
-    let two = TwoMounts::start();
+    let two = TwoMounts::shared();
     let [holder, same_mount, other_mount] = two.open("file", [0, 0, 1]);
     await_lock_delegation(&two.cluster, &holder);
     let alone = holder.eval("microseconds_per_pair(1000)");
@@ -116,7 +116,8 @@ fn a_mount_alone_locks_in_memory_and_another_mount_sees_those_locks() {
 
 #[test]
 fn a_lock_on_another_file_neither_ends_a_delegation_nor_waits_for_its_paused_mount() {
-    let two = TwoMounts::start();
+    let two = TwoMounts::shared();
+    let queries = two.cluster.om_requests("QueryLock");
     let ([own], [neighbour]) = (two.open("file", [0]), two.open("other", [1]));
     await_lock_delegation(&two.cluster, &neighbour);
     neighbour.run("lock('flock', 'write')");
@@ -125,7 +126,7 @@ fn a_lock_on_another_file_neither_ends_a_delegation_nor_waits_for_its_paused_mou
     let paused = Paused::new(two.second.pid());
     own.run("lock('flock', 'write')");
     drop(paused);
-    assert_eq!(two.cluster.om_requests("QueryLock"), 0);
+    assert_eq!(two.cluster.om_requests("QueryLock"), queries);
     await_lock_delegation(&two.cluster, &own);
     await_lock_delegation(&two.cluster, &neighbour);
     let [rival] = two.open("other", [0]);
@@ -135,7 +136,7 @@ fn a_lock_on_another_file_neither_ends_a_delegation_nor_waits_for_its_paused_mou
 
 #[test]
 fn a_waiter_can_be_interrupted_and_killed_and_gets_the_lock_when_the_holder_is_killed() {
-    let two = TwoMounts::start();
+    let two = TwoMounts::shared();
     for mount in [0, 1] {
         for kind in KINDS {
             let [holder, waiter, victim] = two.open(&format!("{kind}{mount}"), [0, mount, mount]);
@@ -157,7 +158,7 @@ fn a_waiter_can_be_interrupted_and_killed_and_gets_the_lock_when_the_holder_is_k
 
 #[test]
 fn one_process_of_a_cycle_gets_edeadlk_within_and_across_mounts() {
-    let two = TwoMounts::start();
+    let two = TwoMounts::shared();
     for mounts in [[0, 0, 0], [0, 0, 1], [0, 1, 0]] {
         let programs = two.open("file", mounts);
         for (byte, program) in programs.iter().enumerate() {
@@ -185,7 +186,7 @@ fn run_concurrently(programs: &[Program], command: &str) {
 
 #[test]
 fn counters_under_locks_and_in_sqlite_lose_no_update_from_two_mounts() {
-    let (two, rounds) = (TwoMounts::start(), rounds());
+    let (two, rounds) = (TwoMounts::shared(), rounds());
     let total = (3 * rounds).to_string();
     for kind in KINDS {
         let programs = two.open(kind, [0, 0, 1]);
@@ -206,7 +207,8 @@ fn counters_under_locks_and_in_sqlite_lose_no_update_from_two_mounts() {
 
 #[test]
 fn objects_take_all_locks_and_files_in_snapshots_only_shared_ones() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
     let shell = |line: &str| {
         assert!(
             cluster
@@ -215,13 +217,13 @@ fn objects_take_all_locks_and_files_in_snapshots_only_shared_ones() {
                 .success()
         )
     };
-    let bucket = cluster.bucket("vol", "bucket");
-    shell("sh bucket create --layout obs vol/objects");
-    let object = cluster.mountpoint().join("vol/objects/file");
+    let bucket = cluster.bucket(&vol, "bucket");
+    shell(&format!("sh bucket create --layout obs {vol}/objects"));
+    let object = cluster.mountpoint().join(format!("{vol}/objects/file"));
     for path in [&object, &bucket.join("file")] {
         Program::start(path, "start(os.O_WRONLY | os.O_CREAT)").run("write('x') or os.fsync(fd)");
     }
-    shell("sh snapshot create vol/bucket snap1");
+    shell(&format!("sh snapshot create {vol}/bucket snap1"));
     let reader = Program::start(&bucket.join(".snapshot/snap1/file"), "start(os.O_RDONLY)");
     assert_eq!(reader.eval("lock('flock', 'write')"), "EROFS");
     for kind in KINDS {
@@ -242,7 +244,7 @@ fn objects_take_all_locks_and_files_in_snapshots_only_shared_ones() {
 
 #[test]
 fn the_next_holder_of_a_lock_sees_the_stores_of_a_mapping() {
-    let two = TwoMounts::start();
+    let two = TwoMounts::shared();
     let [first] = two.open("file", [0]);
     first.run("write('-') or os.fsync(fd) or map_file()");
     await_lock_delegation(&two.cluster, &first);
@@ -263,7 +265,7 @@ fn the_next_holder_of_a_lock_sees_the_stores_of_a_mapping() {
 
 #[test]
 fn an_unlock_keeps_the_pages_of_a_mapping_without_unwritten_stores() {
-    let two = TwoMounts::start();
+    let two = TwoMounts::shared();
     let [database, neighbour] = two.open("file", [0, 1]);
     // A lock of another kind, which keeps the file's locks at the OM.
     neighbour.run("lock('flock', 'read')");

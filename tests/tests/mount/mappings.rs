@@ -11,7 +11,9 @@ use std::time::Duration;
 use ozone_tests::shell::run;
 use ozone_tests::wait::wait_for;
 
-use crate::open_readers::{assert_same, create_cached, open_cached, read_all, single_replica};
+use crate::open_readers::{
+    assert_same, create_cached, file_on, open_cached, own_single_replica, read_all, single_replica,
+};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -126,7 +128,7 @@ impl Mapping {
 fn stores_through_a_mapping_that_outlives_its_descriptor_are_seen_and_committed() {
     let (cluster, bucket) = single_replica();
     let second = cluster.mount_again();
-    let there = second.path().join("vol/bucket/f");
+    let there = file_on(&cluster, &second);
     let path = bucket.join("f");
     let mut bytes = create_cached(&path, 4);
     let reader = open_cached(&path);
@@ -171,17 +173,14 @@ fn repeated_stores_to_a_page_are_committed() {
         mapping.store(at);
         open_to_write(&path).sync_all().unwrap();
         bytes[at..at + 4].copy_from_slice(b"MMAP");
-        assert_same(
-            &fs::read(second.path().join("vol/bucket/f")).unwrap(),
-            &bytes,
-        );
+        assert_same(&fs::read(file_on(&cluster, &second)).unwrap(), &bytes);
     }
     mapping.end();
 }
 
 #[test]
 fn stores_are_durable_after_fsync() {
-    let (mut cluster, bucket) = single_replica();
+    let (mut cluster, bucket) = own_single_replica();
     let path = bucket.join("f");
     let mut bytes = create_cached(&path, 5);
     let reader = open_cached(&path);
@@ -231,7 +230,7 @@ fn fsync_commits_a_store_that_a_concurrent_close_is_writing_back() {
     let path = bucket.join("f");
     create_cached(&path, 11);
     let _reader = open_cached(&path);
-    let there = open_to_write(&second.path().join("vol/bucket/f"));
+    let there = open_to_write(&file_on(&cluster, &second));
     let here = open_to_write(&path);
     let mut mapping = Mapping::of(&path);
     for at in (3_000_000..).step_by(4096).take(20) {
@@ -260,7 +259,7 @@ fn stores_survive_when_their_pages_move_during_a_change_by_another_mount() {
     let mut bytes = create_cached(&path, 10);
     let _reader = open_cached(&path);
     let here = open_to_write(&path);
-    let there = open_to_write(&second.path().join("vol/bucket/f"));
+    let there = open_to_write(&file_on(&cluster, &second));
     let mut mapping = Mapping::of(&path);
     let original = bytes.clone();
     bytes[5000..5004].copy_from_slice(b"MMAP");
@@ -297,7 +296,8 @@ fn stores_survive_when_their_pages_move_during_a_change_by_another_mount() {
 
 #[test]
 fn a_mapping_from_before_an_object_lock_does_not_change_the_stored_file() {
-    let (cluster, bucket) = single_replica();
+    // The mount may report the refused store to a later sync.
+    let (cluster, bucket) = own_single_replica();
     cluster.sh("bucket set-object-lock /vol/bucket --mode compliance --days 1");
     let path = bucket.join("f");
     let mut bytes = create_cached(&path, 4);

@@ -4,18 +4,19 @@ use std::fs::{self, File};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
-use ozone_tests::{Cluster, ClusterOptions};
+use ozone_tests::Cluster;
 
 use crate::shared_names::on_both;
 
 /// Runs `test` with the paths of one bucket on two mounts, in both layouts.
 fn in_both_layouts(test: impl Fn(&[PathBuf; 2])) {
-    let cluster = Cluster::start(ClusterOptions::default());
-    cluster.sh("volume create vol");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    cluster.sh(&format!("volume create {vol}"));
     let mounts = [(); 2].map(|()| cluster.mount_again());
     for (bucket, layout) in [("fso", "FILE_SYSTEM_OPTIMIZED"), ("obs", "OBJECT_STORE")] {
-        cluster.sh(&format!("bucket create vol/{bucket} --layout {layout}"));
-        let path = Path::new("vol").join(bucket);
+        cluster.sh(&format!("bucket create {vol}/{bucket} --layout {layout}"));
+        let path = Path::new(&vol).join(bucket);
         test(&mounts.each_ref().map(|mount| mount.path().join(&path)));
     }
 }

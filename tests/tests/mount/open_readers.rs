@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use ozone_tests::cluster::SecondMount;
 use ozone_tests::s3::S3;
 use ozone_tests::shell::run;
 use ozone_tests::wait::{SetOnDrop, wait_for};
@@ -16,11 +17,24 @@ use ozone_tests::{Cluster, ClusterOptions, content, corrupt};
 const SIZE: usize = 3 << 20;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Starts a cluster with one replica. Returns it with a bucket.
+/// Borrows a cluster with one replica. Returns it with a bucket.
 pub(crate) fn single_replica() -> (Cluster, PathBuf) {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    let bucket = cluster.bucket("vol", "bucket");
+    with_bucket(Cluster::shared_with(ClusterOptions::single_replica()))
+}
+
+/// Like [`single_replica`], with a cluster that the test may damage.
+pub(crate) fn own_single_replica() -> (Cluster, PathBuf) {
+    with_bucket(Cluster::start(ClusterOptions::single_replica()))
+}
+
+fn with_bucket(cluster: Cluster) -> (Cluster, PathBuf) {
+    let bucket = cluster.bucket(&cluster.volume(), "bucket");
     (cluster, bucket)
+}
+
+/// Returns the path of the bucket's file `f` on another mount.
+pub(crate) fn file_on(cluster: &Cluster, mount: &SecondMount) -> PathBuf {
+    mount.path().join(cluster.volume()).join("bucket/f")
 }
 
 /// Creates a file and reads all of it, so that its pages are cached.
@@ -113,7 +127,7 @@ fn a_reader_sees_later_writes_on_the_same_mount() {
 
 #[test]
 fn writes_beside_a_reader_are_durable_and_corrupt_no_block() {
-    let (mut cluster, bucket) = single_replica();
+    let (mut cluster, bucket) = own_single_replica();
     let path = bucket.join("f");
     let mut bytes = create_cached(&path, 4);
     let reader = open_cached(&path);
@@ -139,7 +153,7 @@ fn writes_beside_a_reader_are_durable_and_corrupt_no_block() {
 fn a_reader_sees_writes_from_another_mount() {
     let (cluster, bucket) = single_replica();
     let second = cluster.mount_again();
-    let there = second.path().join("vol/bucket/f");
+    let there = file_on(&cluster, &second);
     let path = bucket.join("f");
     let mut bytes = create_cached(&path, 5);
     let reader = open_cached(&path);
@@ -195,7 +209,7 @@ fn a_reader_sees_stores_through_a_writable_mapping() {
 
 #[test]
 fn every_read_of_a_corrupt_block_fails() {
-    let (mut cluster, bucket) = single_replica();
+    let (mut cluster, bucket) = own_single_replica();
     let path = bucket.join("f");
     create_cached(&path, 9);
     cluster.stop();
@@ -226,7 +240,7 @@ fn assert_damaged(path: &Path) {
 
 #[test]
 fn corruption_after_a_complete_read_is_detected() {
-    let (mut cluster, bucket) = single_replica();
+    let (mut cluster, bucket) = own_single_replica();
     let bytes = content::bytes(15, SIZE);
     content::write_unsplit(&bucket.join("f"), &bytes).unwrap();
     let mount = cluster.mount_again();
@@ -277,8 +291,9 @@ fn a_reader_sees_a_copied_range() {
     let reader = open_cached(&to);
     let mut source = open_cached(&from);
     let mut target = OpenOptions::new().write(true).open(&to).unwrap();
+    let before = cluster.om_requests("CopyRange");
     std::io::copy(&mut source, &mut target).unwrap();
-    assert!(cluster.om_requests("CopyRange") > 0);
+    assert!(cluster.om_requests("CopyRange") > before);
     assert_same(&read_all(&reader), &bytes);
     target.write_all_at(b"changed", 0).unwrap();
     assert_same(&read_all(&source), &bytes);
@@ -286,19 +301,20 @@ fn a_reader_sees_a_copied_range() {
 
 #[test]
 fn writing_a_key_does_not_change_a_copy_that_shares_its_block() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
     let s3 = S3::of(&cluster, "bilbo");
-    let bucket = cluster.bucket("s3v", "bucket");
+    let name = cluster.unique("bucket");
+    let bucket = cluster.bucket("s3v", &name);
     let bytes = create_cached(&bucket.join("one"), 11);
     s3.aws(&[
         "s3api",
         "copy-object",
         "--bucket",
-        "bucket",
+        &name,
         "--key",
         "two",
         "--copy-source",
-        "bucket/one",
+        &format!("{name}/one"),
     ]);
     let one = open_cached(&bucket.join("one"));
     let two = File::open(bucket.join("two")).unwrap();
@@ -324,7 +340,7 @@ fn concurrent_stats_do_not_hide_writes_from_another_mount() {
     let reader = open_cached(&path);
     let writer = OpenOptions::new()
         .write(true)
-        .open(second.path().join("vol/bucket/f"))
+        .open(file_on(&cluster, &second))
         .unwrap();
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {

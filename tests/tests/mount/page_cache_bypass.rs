@@ -210,8 +210,8 @@ fn random_cached_and_uncached_writes_match_a_local_file() {
 
 #[test]
 fn a_newly_written_small_file_is_read_from_the_page_cache() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let bucket = cluster.bucket(&cluster.volume(), "bucket");
     let reads = || cluster.metric("fs_request_seconds_count", &["op=\"read\"".to_owned()]);
     // Retry, because the machine may stall for a second, or another test's child process may briefly inherit the
     // descriptor.

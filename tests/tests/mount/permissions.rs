@@ -18,6 +18,13 @@ const GROUP: u32 = 61_002;
 /// Another user.
 const OTHER: u32 = 61_003;
 
+/// Borrows a cluster, and creates a bucket.
+fn shared() -> (Cluster, PathBuf) {
+    let cluster = Cluster::shared();
+    let bucket = cluster.bucket(&cluster.volume(), "owners");
+    (cluster, bucket)
+}
+
 /// Starts a cluster whose mount all users can reach, and creates a bucket.
 fn start() -> (Cluster, PathBuf) {
     let cluster = Cluster::start(ClusterOptions::default());
@@ -62,7 +69,7 @@ const WRITE: &str = "echo more >> \"$0\"";
 
 #[test]
 fn file_permissions_are_enforced() {
-    let (_cluster, bucket) = start();
+    let (_cluster, bucket) = shared();
     let path = bucket.join("file");
     fs::write(&path, "content").unwrap();
     // Mode, owner, group; whether USER in GROUP may read, may write.
@@ -90,7 +97,7 @@ fn file_permissions_are_enforced() {
 
 #[test]
 fn directory_permissions_are_enforced() {
-    let (_cluster, bucket) = start();
+    let (_cluster, bucket) = shared();
     let dir = bucket.join("dir");
     fs::create_dir(&dir).unwrap();
     let file = dir.join("file");
@@ -126,10 +133,10 @@ fn directory_permissions_are_enforced() {
 
 #[test]
 fn creating_volumes_and_buckets_requires_permission() {
-    let (cluster, _) = start();
+    let (cluster, _) = shared();
     let mkdir = |path: &Path| may(USER, GROUP, "mkdir \"$0\"", path);
-    assert!(!mkdir(&cluster.mountpoint().join("mine")));
-    let volume = cluster.mountpoint().join("vol");
+    assert!(!mkdir(&cluster.mountpoint().join(cluster.unique("mine"))));
+    let volume = cluster.mountpoint().join(cluster.volume());
     assert!(
         !mkdir(&volume.join("mine")),
         "a bucket in the volume of root"
@@ -209,14 +216,15 @@ fn special_files_work_and_survive_a_restart() {
 
 #[test]
 fn a_former_owner_changes_no_mode_through_an_old_descriptor() {
-    let (cluster, _) = start();
-    cluster.sh("bucket create vol/objects --layout obs");
+    let (cluster, _) = shared();
+    let vol = cluster.volume();
+    cluster.sh(&format!("bucket create {vol}/objects --layout obs"));
     let second = cluster.mount_again();
     let script = format!(
         r#"
 import os, sys
 for name, change in ("owners/given", "true"), ("objects/given", "true"), ("objects/replaced", "rmdir $d; mkdir -m 700 $d"):
-    here, there = (f"{{root}}/vol/{{name}}" for root in sys.argv[1:])
+    here, there = (f"{{root}}/{vol}/{{name}}" for root in sys.argv[1:])
     os.mkdir(here, 0o700)
     os.chown(here, {USER}, -1)
     old = os.open(here, os.O_RDONLY)
@@ -241,12 +249,13 @@ for name, change in ("owners/given", "true"), ("objects/given", "true"), ("objec
 
 #[test]
 fn a_capability_replaces_the_ownership_that_another_mount_has_taken() {
-    let (cluster, bucket) = start();
+    let (cluster, bucket) = shared();
     let second = cluster.mount_again();
     let path = bucket.join("given");
     let _cached = File::create(&path).unwrap();
     chown(&path, Some(USER), None).unwrap();
-    chown(second.path().join("vol/owners/given"), Some(OTHER), None).unwrap();
+    let there = second.path().join(cluster.volume()).join("owners/given");
+    chown(there, Some(OTHER), None).unwrap();
     assert_eq!(fs::metadata(&path).unwrap().uid(), OTHER);
     assert!(!may(USER, GROUP, "chmod 604 $0", &path));
     let output = Command::new("setpriv")

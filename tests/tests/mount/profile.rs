@@ -7,10 +7,10 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use ozone_tests::Cluster;
 use ozone_tests::cluster::copy_binary;
 use ozone_tests::layout::has_object_stores;
 use ozone_tests::shell::run;
-use ozone_tests::{Cluster, ClusterOptions};
 use serde_json::Value;
 
 const ANN: u32 = 4001;
@@ -59,9 +59,10 @@ fn sum(lines: &Value, name: &str, field: &str) -> u64 {
 
 #[test]
 fn a_user_sees_her_own_calls_with_their_waits_and_no_name_of_another_user() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
     let (dir, program) = (
-        cluster.bucket("vol", "bucket"),
+        cluster.bucket(&vol, "bucket"),
         cluster.scratch().join("ozone"),
     );
     fs::set_permissions(cluster.scratch(), Permissions::from_mode(0o755)).unwrap();
@@ -96,7 +97,7 @@ fn a_user_sees_her_own_calls_with_their_waits_and_no_name_of_another_user() {
     for field in ["readBytes", "writtenBytes"] {
         assert_eq!(sum(&own["processes"], "dd[", field), 4 << 20, "{own}");
         assert_eq!(
-            sum(&own["files"], "/vol/bucket/data", field),
+            sum(&own["files"], &format!("/{vol}/bucket/data"), field),
             4 << 20,
             "{own}"
         );

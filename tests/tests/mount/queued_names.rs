@@ -93,8 +93,8 @@ fn all_name_operations_are_batched_and_survive_a_restart() {
 
 #[test]
 fn open_files_outlive_a_queued_unlink_or_rename() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let bucket = cluster.bucket(&cluster.volume(), "bucket");
     let at = |name: &str| bucket.join(name);
     // Too large for the page cache to be filled on close.
     let content = ozone_tests::content::bytes(1, 2 << 20);
@@ -125,8 +125,8 @@ fn open_files_outlive_a_queued_unlink_or_rename() {
 
 #[test]
 fn a_directory_with_a_queued_entry_is_not_empty() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let bucket = cluster.bucket(&cluster.volume(), "bucket");
     cluster.await_delegation(&bucket);
     let at = |name: &str| bucket.join(name);
     fs::create_dir_all(at("full/sub")).unwrap();
@@ -185,8 +185,9 @@ fn acls_and_preallocations_are_batched_and_match_the_oms_result() {
     if has_object_stores() {
         return;
     }
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let bucket = cluster.bucket(&vol, "bucket");
     let describe = |dir: &Path| {
         let script = "getfacl -n . *; stat -c '%n %a %s %b' f*";
         shell::run(dir, "sh", &["-c", script])
@@ -203,7 +204,7 @@ fn acls_and_preallocations_are_batched_and_match_the_oms_result() {
         work,
     );
     let other = cluster.mount_again_with("sync");
-    let there = other.path().join("vol/bucket");
+    let there = other.path().join(format!("{vol}/bucket"));
     let stored = there.join(dir.file_name().unwrap());
     assert_eq!(describe(&stored), buffered.take());
     let unbuffered = there.join("unbuffered");

@@ -86,9 +86,12 @@ fn the_write_that_exceeds_a_quota_fails_itself_although_most_are_buffered() {
 
 #[test]
 fn the_create_that_exceeds_a_quota_fails_itself_in_a_delegated_bucket() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    let bucket = cluster.bucket("vol", "bucket");
-    cluster.sh("bucket setquota vol/bucket --namespace-quota 2000");
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
+    let bucket = cluster.bucket(&vol, "bucket");
+    cluster.sh(&format!(
+        "bucket setquota {vol}/bucket --namespace-quota 2000"
+    ));
     cluster.await_delegation(&bucket);
     let (before, creates) = (
         fs::read_dir(&bucket).unwrap().count(),
@@ -114,7 +117,7 @@ fn the_create_that_exceeds_a_quota_fails_itself_in_a_delegated_bucket() {
     File::open(&bucket).unwrap().sync_all().unwrap();
     assert_eq!(statvfs(&bucket).unwrap().files_free(), 0);
     assert_eq!(
-        json(&cluster, "sh bucket info vol/bucket")["usedNamespace"],
+        json(&cluster, &format!("sh bucket info {vol}/bucket"))["usedNamespace"],
         2000
     );
 }
@@ -147,11 +150,13 @@ fn a_write_that_needs_the_reservation_of_a_paused_mount_waits_for_its_eviction()
 
 #[test]
 fn a_new_quota_of_a_user_waits_for_the_closed_files_of_a_paused_mount() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    cluster.sh("volume create vol");
-    cluster.sh("bucket create vol/bucket --user daemon");
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
+    let user = cluster.unique("owner");
+    cluster.sh(&format!("volume create {vol}"));
+    cluster.sh(&format!("bucket create {vol}/bucket --user {user}"));
     let other = cluster.mount_again();
-    let bucket = other.path().join("vol/bucket");
+    let bucket = other.path().join(format!("{vol}/bucket"));
     cluster.await_delegation(&bucket);
     File::open(&bucket).unwrap().sync_all().unwrap();
     let limit = (fs::read_dir(&bucket).unwrap().count() + 10).to_string();
@@ -162,32 +167,40 @@ fn a_new_quota_of_a_user_waits_for_the_closed_files_of_a_paused_mount() {
     let port = cluster.om_http();
     let (recalls, paused) = (directory_recalls(port), Paused::new(other.pid()));
     std::thread::scope(|threads| {
-        let command =
-            threads.spawn(|| cluster.ozone(&["user", "quota", "daemon", "--names", &limit]));
+        let command = threads.spawn(|| cluster.ozone(&["user", "quota", &user, "--names", &limit]));
         wait_for(TIMEOUT, || {
             (command.is_finished() || directory_recalls(port) > recalls)
                 .then_some(())
                 .ok_or("the command has neither ended nor recalled".to_owned())
         });
         drop(paused);
-        assert!(!command.join().unwrap().status.success());
+        let output = command.join().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success(), "{output:?}");
+        assert!(error.contains("less than used"), "{output:?}");
     });
     for name in names {
-        let path = cluster.mountpoint().join("vol/bucket").join(&name);
+        let path = cluster
+            .mountpoint()
+            .join(format!("{vol}/bucket"))
+            .join(&name);
         assert_eq!(fs::read_to_string(path).unwrap(), name);
     }
 }
 
 #[test]
 fn a_directory_quota_holds_on_every_interface() {
-    let cluster = Cluster::start(ClusterOptions::with_fso_buckets());
+    let cluster = Cluster::shared_with(ClusterOptions::with_fso_buckets());
     let s3 = S3::of(&cluster, "root");
-    assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
-    let bucket = cluster.bucket("s3v", "bucket");
+    let name = cluster.unique("bucket");
+    assert_eq!(s3.call("PUT", &format!("/{name}"), b"").status, 200);
+    let bucket = cluster.bucket("s3v", &name);
     let home = bucket.join("home/bilbo");
     fs::create_dir_all(home.join("deep")).unwrap();
     fs::write(bucket.join("outside"), "moved in?").unwrap();
-    cluster.sh("key setquota s3v/bucket/home/bilbo --space-quota 3MB");
+    cluster.sh(&format!(
+        "key setquota s3v/{name}/home/bilbo --space-quota 3MB"
+    ));
     assert_eq!(fill(&home.join("deep/file"), 64 << 10), MIB);
     assert_eq!(statvfs(&home.join("deep")).unwrap().blocks_available(), 0);
     assert!(statvfs(&bucket).unwrap().blocks_available() > 0);
@@ -196,11 +209,12 @@ fn a_directory_quota_holds_on_every_interface() {
         Errno::EDQUOT
     );
     assert_eq!(
-        s3.call("PUT", "/bucket/home/bilbo/key", b"x").code(),
+        s3.call("PUT", &format!("/{name}/home/bilbo/key"), b"x")
+            .code(),
         "QuotaExceeded"
     );
     let put = format!(
-        "key put s3v/bucket/home/bilbo/key {}",
+        "key put s3v/{name}/home/bilbo/key {}",
         bucket.join("outside").display()
     );
     assert!(
@@ -210,20 +224,23 @@ fn a_directory_quota_holds_on_every_interface() {
     );
     let quota = json(
         &cluster,
-        "admin namespace quota /s3v/bucket/home/bilbo --json",
+        &format!("admin namespace quota /s3v/{name}/home/bilbo --json"),
     );
     assert_eq!([&quota["allowed"], &quota["used"]], [3 * MIB; 2]);
-    let count = run(&cluster, "fs -count -u /s3v/bucket/home/bilbo");
+    let count = run(&cluster, &format!("fs -count -u /s3v/{name}/home/bilbo"));
     assert_eq!(
         count.split_whitespace().take(4).collect::<Vec<_>>(),
         ["none", "inf", "3145728", "0"]
     );
-    let du = run(&cluster, "admin namespace du -f -n /s3v/bucket");
+    let du = run(&cluster, &format!("admin namespace du -f -n /s3v/{name}"));
     assert_eq!(
         du,
-        "  1 MB        /s3v/bucket/home/\n  9 B         /s3v/bucket/outside\n"
+        format!("  1 MB        /s3v/{name}/home/\n  9 B         /s3v/{name}/outside\n")
     );
-    run(&cluster, "fs -rm -r -skipTrash /s3v/bucket/home/bilbo/deep");
+    run(
+        &cluster,
+        &format!("fs -rm -r -skipTrash /s3v/{name}/home/bilbo/deep"),
+    );
     cluster.sh(&put);
 }
 
@@ -271,12 +288,13 @@ fn two_mounts_that_buffer_fill_nested_directory_quotas_exactly() {
 
 #[test]
 fn unpacking_under_a_directory_quota_is_buffered_and_a_moved_file_pays_its_new_quota() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    let (bucket, other) = (cluster.bucket("vol", "bucket"), cluster.mount_again());
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
+    let (bucket, other) = (cluster.bucket(&vol, "bucket"), cluster.mount_again());
     for (name, limit) in [("wide", "1GB"), ("narrow", "2MB")] {
         fs::create_dir(bucket.join(name)).unwrap();
         cluster.sh(&format!(
-            "key setquota vol/bucket/{name} --space-quota {limit}"
+            "key setquota {vol}/bucket/{name} --space-quota {limit}"
         ));
     }
     let calls = || {
@@ -313,7 +331,10 @@ fn unpacking_under_a_directory_quota_is_buffered_and_a_moved_file_pays_its_new_q
 
     fs::create_dir(bucket.join("wide/job")).unwrap();
     let mut file = File::create(bucket.join("wide/job/log")).unwrap();
-    let (piece, remote) = (vec![1; MIB as usize], other.path().join("vol/bucket"));
+    let (piece, remote) = (
+        vec![1; MIB as usize],
+        other.path().join(format!("{vol}/bucket")),
+    );
     file.write_all(&piece).unwrap();
     fs::rename(remote.join("wide/job"), remote.join("narrow/job")).unwrap();
     // The mount gets a new credit in the file's old scope.
@@ -325,70 +346,80 @@ fn unpacking_under_a_directory_quota_is_buffered_and_a_moved_file_pays_its_new_q
 
 #[test]
 fn a_volume_quota_bounds_the_quotas_and_the_number_of_its_buckets() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    cluster.sh("volume create vol --space-quota 10GB --namespace-quota 2");
-    cluster.sh("bucket create vol/six --space-quota 6GB");
-    cluster.sh("bucket link vol/six vol/link");
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
+    cluster.sh(&format!(
+        "volume create {vol} --space-quota 10GB --namespace-quota 2"
+    ));
+    cluster.sh(&format!("bucket create {vol}/six --space-quota 6GB"));
+    cluster.sh(&format!("bucket link {vol}/six {vol}/link"));
     for (line, expected) in [
         (
-            "bucket create vol/third --space-quota 1GB",
-            "QUOTA_EXCEEDED The namespace quota of Volume:vol",
+            format!("bucket create {vol}/third --space-quota 1GB"),
+            &*format!("QUOTA_EXCEEDED The namespace quota of Volume:{vol}"),
         ),
         (
-            "volume setquota vol --namespace-quota 1",
+            format!("volume setquota {vol} --namespace-quota 1"),
             "QUOTA_ERROR Cannot update volume quota",
         ),
         (
-            "volume setquota vol --space-quota 5GB",
+            format!("volume setquota {vol} --space-quota 5GB"),
             "QUOTA_EXCEEDED Total buckets quota",
         ),
         (
-            "bucket setquota vol/six --space-quota 11GB",
+            format!("bucket setquota {vol}/six --space-quota 11GB"),
             "QUOTA_EXCEEDED Total buckets quota",
         ),
         (
-            "bucket clrquota vol/six --space-quota",
+            format!("bucket clrquota {vol}/six --space-quota"),
             "QUOTA_ERROR Can not clear bucket spaceQuota",
         ),
         (
-            "bucket setquota vol/link --space-quota 1GB",
+            format!("bucket setquota {vol}/link --space-quota 1GB"),
             "NOT_SUPPORTED_OPERATION",
         ),
         (
-            "volume setquota vol",
+            format!("volume setquota {vol}"),
             "At least one of the quota set flag is required.",
         ),
         (
-            "volume setquota vol --space-quota -1",
+            format!("volume setquota {vol} --space-quota -1"),
             "Invalid value for space quota: -1",
         ),
     ] {
-        let error = cluster.sh_refused(line);
+        let error = cluster.sh_refused(&line);
         assert!(error.starts_with(expected), "{line}: {error}");
     }
-    cluster.sh("volume clrquota vol --namespace-quota");
+    cluster.sh(&format!("volume clrquota {vol} --namespace-quota"));
     assert_eq!(
-        errno(fs::create_dir(cluster.mountpoint().join("vol/unlimited"))),
+        errno(fs::create_dir(
+            cluster.mountpoint().join(format!("{vol}/unlimited"))
+        )),
         Errno::EDQUOT
     );
-    cluster.sh("volume clrquota vol --space-quota");
-    cluster.bucket("vol", "unlimited");
+    cluster.sh(&format!("volume clrquota {vol} --space-quota"));
+    cluster.bucket(&vol, "unlimited");
     assert!(
         cluster
-            .sh_refused("volume setquota vol --space-quota 1TB")
+            .sh_refused(&format!("volume setquota {vol} --space-quota 1TB"))
             .starts_with("QUOTA_ERROR Can not set")
     );
     assert_eq!(
-        json(&cluster, "sh volume update vol --user bilbo")["owner"],
+        json(&cluster, &format!("sh volume update {vol} --user bilbo"))["owner"],
         "bilbo"
     );
     assert_eq!(
-        json(&cluster, "sh bucket update vol/six --user frodo")["owner"],
+        json(
+            &cluster,
+            &format!("sh bucket update {vol}/six --user frodo")
+        )["owner"],
         "frodo"
     );
-    cluster.sh("bucket set-replication-config vol/six -t RATIS -r ONE");
+    cluster.sh(&format!(
+        "bucket set-replication-config {vol}/six -t RATIS -r ONE"
+    ));
     assert_eq!(
-        json(&cluster, "sh bucket info vol/six")["replicationConfig"]["requiredNodes"],
+        json(&cluster, &format!("sh bucket info {vol}/six"))["replicationConfig"]["requiredNodes"],
         1
     );
 }
@@ -419,14 +450,16 @@ fn a_recount_corrects_nothing_after_random_changes_and_a_crash() {
 }
 
 fn object_store(cluster: &Cluster, quota: &str) -> std::path::PathBuf {
-    cluster.sh("volume create vol");
-    cluster.sh(format!("bucket create vol/store --layout obs {quota}").trim_end());
-    cluster.mountpoint().join("vol/store")
+    let vol = cluster.volume();
+    cluster.sh(&format!("volume create {vol}"));
+    cluster.sh(format!("bucket create {vol}/store --layout obs {quota}").trim_end());
+    cluster.mountpoint().join(format!("{vol}/store"))
 }
 
 #[test]
 fn in_an_object_store_the_write_or_create_that_exceeds_a_quota_fails_itself() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
     let store = object_store(&cluster, "");
     // The quota arrives during this upload.
     let mut early = File::create(store.join("early")).unwrap();
@@ -435,13 +468,15 @@ fn in_an_object_store_the_write_or_create_that_exceeds_a_quota_fails_itself() {
         "sh",
         "bucket",
         "setquota",
-        "vol/store",
+        &format!("{vol}/store"),
         "--space-quota",
         "2MB",
     ]);
     let error = String::from_utf8_lossy(&too_low.stderr);
     assert!(error.contains("less than used"), "{too_low:?}");
-    cluster.sh("bucket setquota vol/store --space-quota 40MB --namespace-quota 2");
+    cluster.sh(&format!(
+        "bucket setquota {vol}/store --space-quota 40MB --namespace-quota 2"
+    ));
     let too_long = early.write_all(&vec![1; 41 * MIB as usize]);
     assert_eq!(errno(too_long), Errno::EDQUOT);
     early.set_len(0).unwrap();
@@ -456,7 +491,9 @@ fn in_an_object_store_the_write_or_create_that_exceeds_a_quota_fails_itself() {
     assert_eq!(errno(early.write_all_at(b"x", MIB)), Errno::EDQUOT);
     assert_eq!(fill(&store.join("large"), 1 << 20), 39 * MIB);
 
-    cluster.sh("bucket clrquota vol/store --space-quota --namespace-quota");
+    cluster.sh(&format!(
+        "bucket clrquota {vol}/store --space-quota --namespace-quota"
+    ));
     for name in ["a", "b", "c"] {
         fs::write(store.join(name), "free").unwrap();
     }
@@ -464,10 +501,11 @@ fn in_an_object_store_the_write_or_create_that_exceeds_a_quota_fails_itself() {
 
 #[test]
 fn the_bytes_of_an_open_file_in_an_object_store_keep_their_quota_from_other_writers() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
     let store = object_store(&cluster, "--space-quota 4MB");
     let other = cluster.mount_again();
-    let elsewhere = other.path().join("vol/store");
+    let elsewhere = other.path().join(format!("{vol}/store"));
     let mut open = File::create(store.join("open")).unwrap();
     open.write_all(&vec![1; 3 * MIB as usize]).unwrap();
     assert_eq!(fill(&elsewhere.join("rest"), 64 << 10), MIB);
@@ -487,15 +525,16 @@ fn the_bytes_of_an_open_file_in_an_object_store_keep_their_quota_from_other_writ
 
 #[test]
 fn an_unlinked_file_takes_quota_until_its_close() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
     for (name, limited) in [
-        ("whole", "bucket setquota vol/whole"),
-        ("part", "key setquota vol/part/home"),
+        ("whole", format!("bucket setquota {vol}/whole")),
+        ("part", format!("key setquota {vol}/part/home")),
     ] {
         if name == "part" && has_object_stores() {
             continue;
         }
-        let home = cluster.bucket("vol", name).join("home");
+        let home = cluster.bucket(&vol, name).join("home");
         fs::create_dir_all(home.join("tmp")).unwrap();
         cluster.sh(&format!("{limited} --space-quota 24MB"));
         let (mut spill, piece) = (

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use ozone_tests::cluster::{SecondMount, cluster_dir};
 use ozone_tests::wait::{outlast, wait_for};
-use ozone_tests::{Daemon, DaemonOptions, Daemons, content, metrics};
+use ozone_tests::{Cluster, Daemon, DaemonOptions, Daemons, content, metrics};
 
 use crate::locks::program::Program;
 
@@ -33,6 +33,14 @@ fn bucket(daemons: &Daemons, layout: &str) -> PathBuf {
     daemons.succeed(&["sh", "volume", "create", layout]);
     daemons.succeed(&["sh", "bucket", "create", "--layout", layout, &name]);
     daemons.mountpoint().join(name)
+}
+
+/// Like [`bucket`], for a shared cluster. Returns `volume/bucket`.
+fn shared_bucket(cluster: &Cluster, layout: &str) -> String {
+    let volume = cluster.unique(layout);
+    cluster.sh(&format!("volume create {volume}"));
+    cluster.sh(&format!("bucket create --layout {layout} {volume}/bucket"));
+    format!("{volume}/bucket")
 }
 
 fn put(daemons: &Daemons, key: &str, bytes: &[u8]) {
@@ -84,12 +92,12 @@ fn a_former_reader_returns_a_changing_directory_and_still_sees_its_changes() {
 
 #[test]
 fn a_directory_that_is_returned_right_after_a_listing_shows_each_later_change() {
-    let daemons = Daemons::start(DaemonOptions::single_replica());
-    let om = daemons.property("ozone.om.address");
-    let writer = SecondMount::start(om, cluster_dir("writer"), "");
-    for volume in LAYOUTS {
-        let here = bucket(&daemons, volume).join("dir");
-        let there = writer.path().join(volume).join("bucket/dir");
+    let cluster = Cluster::shared();
+    let writer = cluster.mount_again();
+    for layout in LAYOUTS {
+        let bucket = shared_bucket(&cluster, layout);
+        let here = cluster.mountpoint().join(&bucket).join("dir");
+        let there = writer.path().join(&bucket).join("dir");
         fs::create_dir(&there).unwrap();
         let names = ["grown", "kept", "removed", "replaced"];
         for name in names {
@@ -172,17 +180,14 @@ fn a_mount_shows_the_changes_that_it_has_heard_of_during_its_rest() {
 
 #[test]
 fn a_create_of_another_mount_drops_no_page_of_a_closed_file() {
-    let daemons = Daemons::start(DaemonOptions::single_replica());
-    let om = daemons.property("ozone.om.address");
-    let neighbour = SecondMount::start(om, cluster_dir("neighbour"), "");
-    let port = daemons.http_port(Daemon::Datanode(1));
+    let cluster = Cluster::shared();
+    let neighbour = cluster.mount_again();
+    let (port, source) = (cluster.om_http(), cluster.scratch().join("source"));
+    fs::write(&source, content::bytes(1, 4 << 20)).unwrap();
     for layout in LAYOUTS {
-        let here = bucket(&daemons, layout);
-        put(
-            &daemons,
-            &format!("{layout}/bucket/data"),
-            &content::bytes(1, 4 << 20),
-        );
+        let bucket = shared_bucket(&cluster, layout);
+        let here = cluster.mountpoint().join(&bucket);
+        cluster.sh(&format!("key put {bucket}/data {}", source.display()));
         let fetched = || {
             let before = metrics::served_bytes(port);
             assert_eq!(fs::read(here.join("data")).unwrap().len(), 4 << 20);
@@ -192,7 +197,7 @@ fn a_create_of_another_mount_drops_no_page_of_a_closed_file() {
         wait_for(TIMEOUT, || {
             fetched();
             let name = fs::read_dir(&here).unwrap().count().to_string();
-            fs::File::create(neighbour.path().join(format!("{layout}/bucket/{name}"))).unwrap();
+            fs::File::create(neighbour.path().join(format!("{bucket}/{name}"))).unwrap();
             assert!(here.join(name).exists());
             match fetched() {
                 0 => Ok(()),

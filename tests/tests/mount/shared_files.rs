@@ -6,10 +6,10 @@ use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use ozone_tests::Cluster;
 use ozone_tests::cluster::{Paused, SecondMount};
 use ozone_tests::s3::S3;
 use ozone_tests::wait::{outlast, wait_for};
-use ozone_tests::{Cluster, ClusterOptions};
 
 use crate::locks::program::Program;
 
@@ -18,6 +18,8 @@ const CONTENT: &str = "content";
 const COMMANDS: &[&str] = &["Create", "Batch", "Commit", "SetAttr"];
 
 struct Shared {
+    /// The name of the bucket in `s3v`.
+    bucket: String,
     here: PathBuf,
     there: PathBuf,
     second: SecondMount,
@@ -26,11 +28,13 @@ struct Shared {
 
 impl Shared {
     fn start() -> Self {
-        let cluster = Cluster::start(ClusterOptions::default());
-        let here = cluster.bucket("s3v", "bucket");
+        let cluster = Cluster::shared();
+        let bucket = cluster.unique("bucket");
+        let here = cluster.bucket("s3v", &bucket);
         let second = cluster.mount_again();
-        let there = second.path().join("s3v/bucket");
+        let there = second.path().join("s3v").join(&bucket);
         Self {
+            bucket,
             here,
             there,
             second,
@@ -113,7 +117,7 @@ fn a_new_file_in_a_shared_directory_costs_one_command_and_a_crash_keeps_the_orde
 fn every_other_client_sees_a_closed_file_in_a_shared_directory() {
     let shared = Shared::start();
     let (here, there) = (&shared.here, &shared.there);
-    let s3 = S3::of(&shared.cluster, "user");
+    let (s3, bucket) = (S3::of(&shared.cluster, "user"), &shared.bucket);
     let new = |name: &str| {
         shared.contend();
         unpack(&there.join(name));
@@ -124,12 +128,17 @@ fn every_other_client_sees_a_closed_file_in_a_shared_directory() {
     assert_eq!(fs::read_dir(here).unwrap().count(), 2);
     assert_unpacked(&listed);
     new("key");
-    assert_eq!(s3.call("GET", "/bucket/key", b"").body, CONTENT.as_bytes());
+    assert_eq!(
+        s3.call("GET", &format!("/{bucket}/key"), b"").body,
+        CONTENT.as_bytes()
+    );
     new("prefixed");
-    let listing = s3.call_with_query("GET", ("/bucket", &[("prefix", "pre")]), b"");
+    let listing = s3.call_with_query("GET", (&format!("/{bucket}"), &[("prefix", "pre")]), b"");
     assert!(String::from_utf8_lossy(&listing.body).contains("<Size>7</Size>"));
     new("frozen");
-    shared.cluster.sh("snapshot create s3v/bucket snap");
+    shared
+        .cluster
+        .sh(&format!("snapshot create s3v/{bucket} snap"));
     assert_unpacked(&here.join(".snapshot/snap/frozen"));
 
     shared.contend();
@@ -152,8 +161,8 @@ fn every_other_client_sees_a_closed_file_in_a_shared_directory() {
 #[test]
 fn stat_listings_head_and_snapshots_show_the_buffered_writes_of_an_open_file() {
     let shared = Shared::start();
-    let s3 = S3::of(&shared.cluster, "user");
-    let log = shared.here.join("log");
+    let (s3, bucket) = (S3::of(&shared.cluster, "user"), &shared.bucket);
+    let (log, key) = (shared.here.join("log"), format!("/{bucket}/log"));
     // A command of the test would inherit the descriptor, and flush it.
     let writer = Program::start(&shared.there.join("log"), "start() or os.fsync(fd)");
     let mut size = 0;
@@ -171,20 +180,23 @@ fn stat_listings_head_and_snapshots_show_the_buffered_writes_of_an_open_file() {
         assert_eq!(entry.metadata().unwrap().len(), size);
 
         let size = append().to_string();
-        assert_eq!(s3.call("GET", "/bucket", b"").element("Size"), size);
+        assert_eq!(
+            s3.call("GET", &format!("/{bucket}"), b"").element("Size"),
+            size
+        );
 
         let size = append().to_string();
-        let head = s3.call("HEAD", "/bucket/log", b"");
+        let head = s3.call("HEAD", &key, b"");
         assert_eq!(head.header("content-length"), Some(size.as_str()));
         let condition = [("if-match", head.header("etag").unwrap())];
-        let get = s3.call_with_headers(("GET", "/bucket/log", &[]), &condition, b"");
+        let get = s3.call_with_headers(("GET", &key, &[]), &condition, b"");
         assert_eq!((get.status, get.body.len().to_string()), (200, size));
 
         let size = append();
         let name = format!("snap{size}");
         shared
             .cluster
-            .sh(&format!("snapshot create s3v/bucket {name}"));
+            .sh(&format!("snapshot create s3v/{bucket} {name}"));
         let frozen = fs::read(shared.here.join(format!(".snapshot/{name}/log")));
         assert_eq!(frozen.unwrap().len() as u64, size);
     }

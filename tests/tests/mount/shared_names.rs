@@ -16,20 +16,25 @@ use ozone_tests::{Cluster, ClusterOptions};
 
 /// One bucket on two mounts.
 struct Shared {
+    /// The name of the bucket in `s3v`.
+    bucket: String,
     dirs: [PathBuf; 2],
     _mounts: [SecondMount; 2],
     cluster: Cluster,
 }
 
 fn shared() -> Shared {
-    let cluster = Cluster::start(ClusterOptions::default());
-    cluster.sh("volume create s3v");
-    cluster.sh("bucket create s3v/bucket --layout FILE_SYSTEM_OPTIMIZED");
+    let cluster = Cluster::shared();
+    let bucket = cluster.unique("bucket");
+    cluster.sh(&format!(
+        "bucket create s3v/{bucket} --layout FILE_SYSTEM_OPTIMIZED"
+    ));
     let mounts = [(); 2].map(|()| cluster.mount_again());
     Shared {
         dirs: mounts
             .each_ref()
-            .map(|mount| mount.path().join("s3v/bucket")),
+            .map(|mount| mount.path().join("s3v").join(&bucket)),
+        bucket,
         _mounts: mounts,
         cluster,
     }
@@ -205,8 +210,8 @@ fn a_change_that_one_client_has_seen_is_visible_to_all() {
     const CHANGES: usize = 24;
     let shared = shared();
     let [here, there] = &shared.dirs;
-    let s3 = S3::of(&shared.cluster, "user");
-    let status = |method, n: usize| s3.call(method, &format!("/bucket/{n}"), b"").status;
+    let (s3, bucket) = (S3::of(&shared.cluster, "user"), &shared.bucket);
+    let status = |method, n: usize| s3.call(method, &format!("/{bucket}/{n}"), b"").status;
     let at = |dir: &Path, n: usize| dir.join(n.to_string());
     let [a, b] = [here, there].map(|dir| move |n| exists(&at(dir, n)));
     let c = |n| status("HEAD", n) == 200;
@@ -225,7 +230,7 @@ fn a_change_that_one_client_has_seen_is_visible_to_all() {
     });
     let gone: [Observer<'_>; 3] = [&|n| !a(n), &|n| !b(n), &|n| !c(n)];
     observe("removal", CHANGES, &gone, |n| match n % 6 {
-        0 => drop(shared.cluster.sh(&format!("key delete s3v/bucket/{n}"))),
+        0 => drop(shared.cluster.sh(&format!("key delete s3v/{bucket}/{n}"))),
         1 | 2 => assert_eq!(status("DELETE", n), 204),
         _ => fs::remove_file(at(there, n)).unwrap(),
     });
@@ -288,12 +293,8 @@ fn a_name_that_is_replaced_all_the_time_can_always_be_opened() {
 fn concurrent_puts_of_a_key_that_mounts_cache_all_succeed() {
     let shared = shared();
     let s3 = S3::of(&shared.cluster, "user");
-    let put = |size| {
-        assert_eq!(
-            s3.call("PUT", "/bucket/dir/key", &vec![0; size]).status,
-            200
-        )
-    };
+    let key = format!("/{}/dir/key", shared.bucket);
+    let put = |size| assert_eq!(s3.call("PUT", &key, &vec![0; size]).status, 200);
     assert_eq!(
         on_both(&shared.dirs, |dir| exists(&dir.join("dir"))),
         [false; 2]
@@ -304,7 +305,7 @@ fn concurrent_puts_of_a_key_that_mounts_cache_all_succeed() {
                 scope.spawn(move || put(size));
             }
         });
-        let size = s3.call("GET", "/bucket/dir/key", b"").body.len();
+        let size = s3.call("GET", &key, b"").body.len();
         assert_eq!(size / 6, round);
         let sizes = on_both(&shared.dirs, |dir| {
             fs::read(dir.join("dir/key")).unwrap().len()
@@ -337,8 +338,8 @@ fn a_mount_inside_the_mount_survives_contention_also_in_another_namespace() {
 
 #[test]
 fn a_mount_alone_sends_no_single_changes_and_nothing_is_revoked() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let bucket = cluster.bucket(&cluster.volume(), "bucket");
     let counts = || {
         let requests =
             ["Unlink", "SetAttr", "Create", "Lookup", "GetAttr"].map(|op| cluster.om_requests(op));

@@ -87,10 +87,11 @@ fn buffered_changes_need_few_calls_and_survive_a_restart() {
 
 #[test]
 fn buffered_changes_are_immediately_visible_to_other_clients() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let here = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let here = cluster.bucket(&vol, "bucket");
     let second = cluster.mount_again();
-    let there = second.path().join("vol/bucket");
+    let there = second.path().join(format!("{vol}/bucket"));
     for round in 0..3 {
         // Cache a negative entry on the second mount.
         let name = format!("dir{round}");
@@ -102,7 +103,7 @@ fn buffered_changes_are_immediately_visible_to_other_clients() {
         cluster.await_delegation(&here);
         let key = format!("key{round}");
         fs::write(here.join(&key), content(round)).unwrap();
-        let out = cluster.ozone(&["sh", "key", "cat", &format!("/vol/bucket/{key}")]);
+        let out = cluster.ozone(&["sh", "key", "cat", &format!("/{vol}/bucket/{key}")]);
         assert_eq!(String::from_utf8_lossy(&out.stdout), content(round));
     }
 }
@@ -235,8 +236,9 @@ fn fsync_of_the_mount_point_makes_everything_durable() {
 
 #[test]
 fn rename_exchange_preserves_buffered_content() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let bucket = cluster.bucket(&vol, "bucket");
     let at = |name: &str| bucket.join(name);
     fs::write(at("new"), "old").unwrap();
     let mut log = File::create(at("log")).unwrap();
@@ -250,7 +252,7 @@ fn rename_exchange_preserves_buffered_content() {
     drop(log);
     // Access from a second mount forces the first to commit its buffered changes.
     let second = cluster.mount_again();
-    let there = second.path().join("vol/bucket");
+    let there = second.path().join(format!("{vol}/bucket"));
     for (name, content) in [("conf", "old"), ("log", "new"), ("new", "line")] {
         wait_for(COMMIT_TIMEOUT, || {
             match fs::read_to_string(there.join(name)) {
@@ -264,8 +266,9 @@ fn rename_exchange_preserves_buffered_content() {
 #[test]
 fn a_hard_link_keeps_writes_after_the_original_name_is_replaced() {
     const ROUNDS: u64 = 200;
-    let cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let bucket = cluster.bucket(&vol, "bucket");
     cluster.await_delegation(&bucket);
     let at = |name: &str, n: u64| bucket.join(format!("{name}{n}"));
     let old = vec![b'o'; 30_000];
@@ -285,7 +288,7 @@ fn a_hard_link_keeps_writes_after_the_original_name_is_replaced() {
         second.write_all_at(b"late", 0).unwrap();
     }
     let second = cluster.mount_again();
-    let there = second.path().join("vol/bucket");
+    let there = second.path().join(format!("{vol}/bucket"));
     for n in 0..ROUNDS {
         let found = fs::read(there.join(format!("link{n}"))).unwrap();
         assert!(found.starts_with(b"late") && found[4..] == old[4..], "{n}");

@@ -7,7 +7,7 @@ use ozone_tests::s3::S3;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 use serde_json::{Value, json};
 
-use crate::fixture::{Api, json, with_recon};
+use crate::fixture::{Api, json, shared_recon, with_recon};
 
 const MIB: usize = 1 << 20;
 
@@ -273,7 +273,7 @@ fn a_missing_container_names_its_files() {
 
 #[test]
 fn bad_parameters_are_refused_with_their_names() {
-    let cluster = with_recon(1, &[]);
+    let cluster = shared_recon();
     let api = Api::of(&cluster);
     api.catch_up();
     for (path, status, word) in [

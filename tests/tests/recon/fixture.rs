@@ -9,13 +9,22 @@ use serde_json::Value;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
-pub(crate) fn with_recon(datanodes: u16, sets: &[&str]) -> Cluster {
-    Cluster::start(ClusterOptions {
+fn options(datanodes: u16, sets: &[&str]) -> ClusterOptions {
+    ClusterOptions {
         datanodes,
         recon: true,
         sets: sets.iter().map(|set| (*set).to_owned()).collect(),
         ..ClusterOptions::default()
-    })
+    }
+}
+
+pub(crate) fn with_recon(datanodes: u16, sets: &[&str]) -> Cluster {
+    Cluster::start(options(datanodes, sets))
+}
+
+/// Borrows a cluster with Recon and one datanode.
+pub(crate) fn shared_recon() -> Cluster {
+    Cluster::shared_with(options(1, &[]))
 }
 
 /// Starts three datanodes and so many OMs with security on, but not Recon.

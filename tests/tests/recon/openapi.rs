@@ -4,16 +4,17 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::fixture::{Api, json, with_recon};
+use crate::fixture::{Api, json, shared_recon};
 
 const COMMITTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../recon/openapi.json");
 
 /// A handler that reads an undeclared parameter fails a debug assertion here.
 #[test]
 fn recon_serves_the_committed_description_and_each_path_in_it() {
-    let cluster = with_recon(1, &[]);
-    let (api, bucket) = (Api::of(&cluster), cluster.bucket("vol", "bucket"));
-    cluster.sh("bucket update --undelete 1d vol/bucket");
+    let cluster = shared_recon();
+    let vol = cluster.volume();
+    let (api, bucket) = (Api::of(&cluster), cluster.bucket(&vol, "bucket"));
+    cluster.sh(&format!("bucket update --undelete 1d {vol}/bucket"));
     fs::write(bucket.join("file"), "text").unwrap();
     let committed: Value = serde_json::from_slice(&fs::read(COMMITTED).unwrap()).unwrap();
     assert!(
@@ -28,7 +29,7 @@ fn recon_serves_the_committed_description_and_each_path_in_it() {
             continue;
         }
         let path = path[1..].replace("{id}", "1").replace("{state}", "MISSING");
-        let reply = api.get(&format!("{path}?path=/vol/bucket&user=root"));
+        let reply = api.get(&format!("{path}?path=/{vol}/bucket&user=root"));
         for field in schema["required"].as_array().into_iter().flatten() {
             assert!(
                 reply.get(field.as_str().unwrap()).is_some(),

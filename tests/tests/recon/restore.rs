@@ -6,14 +6,15 @@ use ozone_tests::s3::S3;
 use ozone_tests::shell::run;
 use serde_json::json;
 
-use crate::fixture::{Api, with_recon};
+use crate::fixture::{Api, shared_recon, with_recon};
 use crate::sign_in::{USER, act, sign_in};
 
 #[test]
 fn a_restored_file_has_its_old_owner_rights_and_time() {
-    let cluster = with_recon(1, &[]);
+    let cluster = shared_recon();
+    let vol = cluster.volume();
     let (bucket, root) = (
-        cluster.bucket("vol", "bucket"),
+        cluster.bucket(&vol, "bucket"),
         sign_in(&Api::of(&cluster), &cluster.create_key("root")),
     );
     let describe = || {
@@ -24,8 +25,8 @@ fn a_restored_file_has_its_old_owner_rights_and_time() {
                 "-c",
                 "stat -c '%U %G %a %y' file && getfattr -d file && cat file",
             ],
-        ) + &cluster.sh("key getacl vol/bucket/file")
-            + &cluster.sh("key getacl vol/flat/file")
+        ) + &cluster.sh(&format!("key getacl {vol}/bucket/file"))
+            + &cluster.sh(&format!("key getacl {vol}/flat/file"))
     };
     run(
         &bucket,
@@ -35,51 +36,54 @@ fn a_restored_file_has_its_old_owner_rights_and_time() {
             "echo old > file && setfattr -n user.note -v kept file && chmod 640 file && chown daemon: file && touch -d 2020-02-02 file",
         ],
     );
-    cluster.sh("key addacl -a user:ann:r vol/bucket/file");
-    cluster.sh("bucket create vol/flat --layout OBJECT_STORE");
+    cluster.sh(&format!("key addacl -a user:ann:r {vol}/bucket/file"));
+    cluster.sh(&format!("bucket create {vol}/flat --layout OBJECT_STORE"));
     assert_eq!(
-        root.send("PUT", "file?path=/vol/flat/file", "old\n").status,
+        root.send("PUT", &format!("file?path=/{vol}/flat/file"), "old\n")
+            .status,
         200
     );
     let before = describe();
     for name in ["bucket", "flat"] {
-        cluster.sh(&format!("snapshot create vol/{name} before"));
+        cluster.sh(&format!("snapshot create {vol}/{name} before"));
         assert_eq!(
             root.send(
                 "PUT",
-                &format!("file?path=/vol/{name}/file&replace=true"),
+                &format!("file?path=/{vol}/{name}/file&replace=true"),
                 "new"
             )
             .status,
             200
         );
-        let restore = |replace| json!({ "action": "restore", "path": format!("/vol/{name}/file"), "snapshot": "before", "replace": replace });
+        let restore = |replace| json!({ "action": "restore", "path": format!("/{vol}/{name}/file"), "snapshot": "before", "replace": replace });
         assert_eq!(
             [false, true].map(|replace| act(&root, &restore(replace))),
             [409, 200],
             "{name}"
         );
-        assert_eq!(cluster.sh(&format!("key cat vol/{name}/file")), "old\n");
+        assert_eq!(cluster.sh(&format!("key cat {vol}/{name}/file")), "old\n");
     }
     assert_eq!(describe(), before);
 }
 
 #[test]
 fn a_restored_object_keeps_its_encryption_and_only_valid_digests() {
-    let cluster = with_recon(1, &[]);
+    let cluster = shared_recon();
     let root = sign_in(&Api::of(&cluster), &cluster.create_key("root"));
-    let (bucket, s3) = (cluster.bucket("s3v", "docs"), S3::of(&cluster, "bilbo"));
+    let docs = cluster.unique("docs");
+    let paths = ["same", "edited"].map(|key| format!("/{docs}/{key}"));
+    let (bucket, s3) = (cluster.bucket("s3v", &docs), S3::of(&cluster, "bilbo"));
     let (sse, sum) = (
         ("x-amz-server-side-encryption", "AES256"),
         ("x-amz-checksum-crc32", "NhCmhg=="),
     );
-    for path in ["/docs/same", "/docs/edited"] {
+    for path in &paths {
         let put = s3.call_with_headers(("PUT", path, &[]), &[sse, sum], b"hello");
         assert_eq!(put.status, 200, "{}", put.text);
     }
     run(&bucket, "sh", &["-c", "echo more >> edited && sync edited"]);
-    cluster.sh("snapshot create s3v/docs before");
-    let [same, edited] = ["/docs/same", "/docs/edited"].map(|path| {
+    cluster.sh(&format!("snapshot create s3v/{docs} before"));
+    let [same, edited] = paths.each_ref().map(|path| {
         let restore = json!({ "action": "restore", "path": format!("/s3v{path}"), "snapshot": "before", "replace": true });
         assert_eq!(act(&root, &restore), 200);
         s3.call_with_headers(("HEAD", path, &[]), &[("x-amz-checksum-mode", "ENABLED")], b"")
@@ -146,8 +150,9 @@ fn a_file_that_is_restored_into_a_deleted_private_directory_stays_private() {
 
 #[test]
 fn a_clone_has_the_sizes_of_its_source() {
-    let cluster = with_recon(1, &[]);
-    let (api, bucket) = (Api::of(&cluster), cluster.bucket("vol", "bucket"));
+    let cluster = shared_recon();
+    let vol = cluster.volume();
+    let (api, bucket) = (Api::of(&cluster), cluster.bucket(&vol, "bucket"));
     run(
         &bucket,
         "sh",
@@ -156,10 +161,10 @@ fn a_clone_has_the_sizes_of_its_source() {
             "mkdir a b && seq 99999 > a/large && ln a/large b/link && echo small > b/small",
         ],
     );
-    cluster.sh("snapshot create vol/bucket base");
-    cluster.sh("bucket clone vol/bucket base vol/clone");
+    cluster.sh(&format!("snapshot create {vol}/bucket base"));
+    cluster.sh(&format!("bucket clone {vol}/bucket base {vol}/clone"));
     api.catch_up();
     let [source, clone] =
-        ["bucket", "clone"].map(|name| api.get(&format!("browse/sizes?path=/vol/{name}")));
+        ["bucket", "clone"].map(|name| api.get(&format!("browse/sizes?path=/{vol}/{name}")));
     assert_eq!((&clone, &clone["files"]), (&source, &json!(3)));
 }

@@ -11,7 +11,7 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, DaemonOptions, Daemons};
 use serde_json::{Value, json};
 
-use crate::fixture::{Api, TIMEOUT, json, with_recon};
+use crate::fixture::{Api, TIMEOUT, json, shared_recon, with_recon};
 
 /// Exists on every Debian system.
 pub(crate) const USER: &str = "daemon";
@@ -71,10 +71,11 @@ pub(crate) fn await_status(api: &Api, path: &str, wanted: u16) {
 
 #[test]
 fn without_security_a_guest_only_reads_and_no_other_site_acts_for_a_user() {
-    let cluster = with_recon(1, &[]);
+    let cluster = shared_recon();
+    let vol = cluster.volume();
     let (guest, create) = (
         Api::of(&cluster),
-        json!({ "action": "create", "path": "/vol" }),
+        json!({ "action": "create", "path": format!("/{vol}") }),
     );
     for path in CLUSTER_PATHS {
         await_status(&guest, path, 200);
@@ -89,7 +90,7 @@ fn without_security_a_guest_only_reads_and_no_other_site_acts_for_a_user() {
     assert_eq!(act(&guest.with("x-csrf-token", "any"), &create), 401);
     assert_eq!(
         guest
-            .send("PUT", "file?path=/vol/bucket/file", "text")
+            .send("PUT", &format!("file?path=/{vol}/bucket/file"), "text")
             .status,
         401
     );
@@ -110,12 +111,15 @@ fn without_security_a_guest_only_reads_and_no_other_site_acts_for_a_user() {
     );
     let root = sign_in(&guest, &key);
     assert_eq!(act(&root.with("x-csrf-token", "guessed"), &create), 403);
-    assert!(!cluster.mountpoint().join("vol").exists());
+    assert!(!cluster.mountpoint().join(&vol).exists());
     assert_eq!(act(&root, &create), 200);
-    assert!(cluster.mountpoint().join("vol").exists());
+    assert!(cluster.mountpoint().join(&vol).exists());
     assert_eq!(root.send("DELETE", "session", "").status, 200);
     assert_eq!(
-        act(&root, &json!({ "action": "delete", "path": "/vol" })),
+        act(
+            &root,
+            &json!({ "action": "delete", "path": format!("/{vol}") })
+        ),
         401
     );
 }
@@ -307,15 +311,16 @@ fn policies_see_the_address_of_a_visitor_and_of_the_recipient_of_a_link() {
 
 #[test]
 fn a_share_link_opens_one_file_until_it_expires_or_its_key_or_user_is_revoked() {
-    let cluster = with_recon(1, &[]);
-    let (guest, bucket) = (Api::of(&cluster), cluster.bucket("vol", "bucket"));
+    let cluster = shared_recon();
+    let vol = cluster.volume();
+    let (guest, bucket) = (Api::of(&cluster), cluster.bucket(&vol, "bucket"));
     for name in ["one", "two"] {
         fs::write(bucket.join(name), name).unwrap();
     }
     let key = cluster.create_key("root");
     let root = sign_in(&guest, &key);
     let action = |name: &str, seconds: u64| {
-        let path = format!("/vol/bucket/{name}");
+        let path = format!("/{vol}/bucket/{name}");
         json!({ "action": "share", "path": path, "seconds": seconds })
     };
     let link = |name: &str, seconds: u64| {
@@ -333,11 +338,12 @@ fn a_share_link_opens_one_file_until_it_expires_or_its_key_or_user_is_revoked() 
     cluster.succeed(&["s3", "deletekey", "-u", "root", &key[0]]);
     assert_eq!(guest.status(&one), 401);
 
-    let user = sign_in(&guest, &cluster.create_key(USER));
+    let name = cluster.unique("user");
+    let user = sign_in(&guest, &cluster.create_key(&name));
     let reply = json(&user.send("POST", "actions", action("one", 3600).to_string()));
     let of_user = format!("share?token={}", reply["token"].as_str().unwrap());
     assert_eq!(guest.send("GET", &of_user, "").body, b"one");
-    cluster.succeed(&["user", "disable", USER]);
+    cluster.succeed(&["user", "disable", &name]);
     assert_eq!(guest.status(&of_user), 401);
 }
 

@@ -10,11 +10,10 @@ use serde_json::Value;
 
 use crate::fixture::TIMEOUT;
 
-/// Runs `watch` while a program rewrites the file `/vol/bucket/busy`.
-fn under_load(watch: impl FnOnce(&Cluster)) {
-    let cluster = Cluster::start(ClusterOptions::default());
+/// Runs `watch` while a program rewrites the file `bucket/busy` in the volume of the test.
+fn under_load(cluster: &Cluster, watch: impl FnOnce(&Cluster)) {
     let (file, done) = (
-        cluster.bucket("vol", "bucket").join("busy"),
+        cluster.bucket(&cluster.volume(), "bucket").join("busy"),
         AtomicBool::new(false),
     );
     std::thread::scope(|scope| {
@@ -24,13 +23,13 @@ fn under_load(watch: impl FnOnce(&Cluster)) {
             }
         });
         let _done = SetOnDrop(&done);
-        watch(&cluster);
+        watch(cluster);
     });
 }
 
 #[test]
 fn top_shows_the_load_and_its_client_without_recon() {
-    under_load(|cluster| {
+    under_load(&Cluster::start(ClusterOptions::default()), |cluster| {
         let frame = wait_for(TIMEOUT, || {
             let frame = cluster.succeed(&["top", "-n", "1", "-d", "1s"]);
             let of_mount = frame.lines().find(|line| line.ends_with(" mount")).unwrap();
@@ -71,8 +70,8 @@ fn top_shows_the_load_and_its_client_without_recon() {
 
 #[test]
 fn a_profile_names_the_calls_and_the_file_that_take_the_time() {
-    under_load(|cluster| {
-        let mount = cluster.mountpoint();
+    under_load(&Cluster::shared(), |cluster| {
+        let (mount, vol) = (cluster.mountpoint(), cluster.volume());
         wait_for(TIMEOUT, || {
             let printed =
                 cluster.succeed(&["profile", mount.to_str().unwrap(), "-d", "500ms", "--json"]);
@@ -82,16 +81,11 @@ fn a_profile_names_the_calls_and_the_file_that_take_the_time() {
                 .unwrap()
                 .iter()
                 .any(|line| line["name"] == "fsync");
-            (syncs && profile["files"][0]["name"] == "/vol/bucket/busy")
+            (syncs && profile["files"][0]["name"] == format!("/{vol}/bucket/busy"))
                 .then_some(())
                 .ok_or(printed)
         });
-        let text = cluster.succeed(&[
-            "profile",
-            mount.join("vol").to_str().unwrap(),
-            "-d",
-            "100ms",
-        ]);
+        let text = cluster.succeed(&["profile", mount.join(&vol).to_str().unwrap(), "-d", "100ms"]);
         assert!(text.contains("TOTAL MS"), "{text}");
         let elsewhere = cluster.scratch().join("local");
         fs::create_dir(&elsewhere).unwrap();

@@ -10,6 +10,8 @@ use ozone_tests::shell::run;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, content};
 
+use crate::root_key::client_of_root;
+
 const TIMEOUT: Duration = Duration::from_secs(120);
 const BUCKETS: [&str; 2] = ["fso", "obs"];
 /// The keys that [`arrive`] changes in either layout.
@@ -21,10 +23,20 @@ fn start(sets: &[&str]) -> (Cluster, S3) {
         ..ClusterOptions::default()
     });
     cluster.sh("volume create s3v");
+    with_buckets(cluster)
+}
+
+fn shared() -> (Cluster, S3) {
+    with_buckets(Cluster::shared())
+}
+
+/// Creates one bucket for each layout, with the name of that layout.
+fn with_buckets(cluster: Cluster) -> (Cluster, S3) {
     for layout in BUCKETS {
-        cluster.sh(&format!("bucket create --layout {layout} s3v/{layout}"));
+        let bucket = cluster.unique(layout);
+        cluster.sh(&format!("bucket create --layout {layout} s3v/{bucket}"));
     }
-    let s3 = S3::of(&cluster, "root");
+    let s3 = client_of_root(&cluster);
     (cluster, s3)
 }
 
@@ -63,7 +75,7 @@ fn arrive(cluster: &Cluster, bucket: &str) -> Vec<&'static str> {
             .unwrap();
     }
     let mut keys = ARRIVED.to_vec();
-    if bucket == "fso" {
+    if bucket == cluster.unique("fso") {
         fs::hard_link(root.join("linked"), root.join("new/linked")).unwrap();
         keys.push("new/linked");
     }
@@ -78,10 +90,11 @@ fn last_modified(s3: &S3, path: &str) -> String {
 }
 
 /// Returns a date that is not before any earlier change, and is before all later ones.
-fn past_second(s3: &S3) -> String {
+fn past_second(cluster: &Cluster, s3: &S3) -> String {
+    let clock = format!("/{}/clock", cluster.unique("obs"));
     let now = || {
-        s3.call("PUT", "/obs/clock", b"");
-        last_modified(s3, "/obs/clock")
+        s3.call("PUT", &clock, b"");
+        last_modified(s3, &clock)
     };
     let second = now();
     wait_for(TIMEOUT, || {
@@ -92,7 +105,7 @@ fn past_second(s3: &S3) -> String {
 
 #[test]
 fn an_edit_drops_the_descriptions_of_the_content_and_emptying_drops_all_metadata() {
-    let (cluster, s3) = start(&[]);
+    let (cluster, s3) = shared();
     let sent = [
         ("content-encoding", "identity"),
         ("x-amz-meta-colour", "red"),
@@ -101,7 +114,7 @@ fn an_edit_drops_the_descriptions_of_the_content_and_emptying_drops_all_metadata
         ("x-amz-meta-s3cmd-attrs", "3"),
         ("x-amz-meta-mc-attrs", "4"),
     ];
-    for bucket in BUCKETS {
+    for bucket in BUCKETS.map(|name| cluster.unique(name)) {
         let key = format!("/{bucket}/key");
         let path = cluster.mountpoint().join(format!("s3v{key}"));
         for size in [10, 100_000] {
@@ -134,13 +147,14 @@ fn an_edit_drops_the_descriptions_of_the_content_and_emptying_drops_all_metadata
 
 #[test]
 fn s3cmd_downloads_an_edit_that_keeps_the_size() {
-    let (cluster, s3) = start(&[]);
+    let (cluster, s3) = shared();
+    let bucket = cluster.unique("fso");
     let (file, backup) = (
-        cluster.mountpoint().join("s3v/fso/key"),
+        cluster.mountpoint().join(format!("s3v/{bucket}/key")),
         cluster.scratch().join("backup/"),
     );
     fs::create_dir(&backup).unwrap();
-    let sync = || s3.s3cmd(&["sync", "s3://fso/", backup.to_str().unwrap()]);
+    let sync = || s3.s3cmd(&["sync", &format!("s3://{bucket}/"), backup.to_str().unwrap()]);
     for text in ["old", "new"] {
         fs::write(&file, text).unwrap();
         assert!(sync().contains("download"));
@@ -151,15 +165,18 @@ fn s3cmd_downloads_an_edit_that_keeps_the_size() {
 
 #[test]
 fn last_modified_is_the_time_at_which_the_content_came_under_its_key() {
-    let (cluster, s3) = start(&[]);
-    cluster.sh("bucket create --layout obs --versioning s3v/versions");
-    let buckets = ["fso", "obs", "versions"];
-    for bucket in buckets {
+    let (cluster, s3) = shared();
+    let buckets = ["fso", "obs", "versions"].map(|name| cluster.unique(name));
+    cluster.sh(&format!(
+        "bucket create --layout obs --versioning s3v/{}",
+        buckets[2]
+    ));
+    for bucket in &buckets {
         prepare(&s3, bucket);
         cluster.sh(&format!("snapshot create s3v/{bucket} before"));
     }
-    let since = past_second(&s3);
-    for bucket in buckets {
+    let since = past_second(&cluster, &s3);
+    for bucket in &buckets {
         let status = |key: &str| {
             let condition = [("if-modified-since", since.as_str())];
             s3.call_with_headers(("GET", &format!("/{bucket}/{key}"), &[]), &condition, b"")
@@ -291,7 +308,7 @@ fn a_clone_keeps_all_dates_and_a_restore_those_of_keys_without_other_content_sin
         cluster.sh(&format!("snapshot create s3v/{bucket} good"));
         all_dates(bucket)
     });
-    past_second(&s3);
+    past_second(&cluster, &s3);
     for (bucket, before) in buckets.into_iter().zip(before) {
         let root = cluster.mountpoint().join("s3v").join(bucket);
         if bucket == "fso" {
@@ -326,8 +343,8 @@ fn a_clone_keeps_all_dates_and_a_restore_those_of_keys_without_other_content_sin
 
 #[test]
 fn a_file_from_a_mount_has_the_content_type_of_its_extension() {
-    let (cluster, s3) = start(&[]);
-    for bucket in BUCKETS {
+    let (cluster, s3) = shared();
+    for bucket in BUCKETS.map(|name| cluster.unique(name)) {
         for name in ["appended", "overwritten", "edited"] {
             let key = format!("/{bucket}/{name}.html");
             s3.call_with_headers(
@@ -340,7 +357,7 @@ fn a_file_from_a_mount_has_the_content_type_of_its_extension() {
         let script = "echo new | tee -a new.html appended.html STYLE.CSS html
             cp new.html overwritten.html; sed -i s/old/new/ edited.html";
         run(
-            &cluster.mountpoint().join("s3v").join(bucket),
+            &cluster.mountpoint().join("s3v").join(&bucket),
             "sh",
             &["-ec", script],
         );
@@ -367,13 +384,13 @@ fn a_file_from_a_mount_has_the_content_type_of_its_extension() {
 
 #[test]
 fn a_mount_shows_the_time_in_the_metadata_of_an_upload_but_not_its_owner_or_mode() {
-    let (cluster, s3) = start(&[]);
+    let (cluster, s3) = shared();
     let sent = [
         ("x-amz-meta-mtime", "1557446400.25"),
         ("x-amz-meta-uid", "1234"),
         ("x-amz-meta-mode", "104777"),
     ];
-    for bucket in BUCKETS {
+    for bucket in BUCKETS.map(|name| cluster.unique(name)) {
         let key = format!("/{bucket}/key");
         let stat = || {
             let found = cluster

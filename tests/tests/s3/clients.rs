@@ -67,32 +67,42 @@ fn cluster() -> (Cluster, S3) {
     (cluster, s3)
 }
 
+/// A script on this cluster must delete its buckets, or get unique names for them.
+fn shared(options: ClusterOptions) -> (Cluster, S3) {
+    let cluster = Cluster::shared_with(options);
+    let s3 = S3::of(&cluster, &cluster.unique("bilbo"));
+    (cluster, s3)
+}
+
 #[test]
 fn boto3_puts_reads_and_deletes_keys() {
-    let cluster = Cluster::start(ClusterOptions::with_fso_buckets());
-    let s3 = S3::of(&cluster, "bilbo");
+    let (_cluster, s3) = shared(ClusterOptions::with_fso_buckets());
     s3.script("objects.py");
 }
 
 #[test]
 fn boto3_keeps_metadata_and_tags_and_copies_keys() {
-    let (_cluster, s3) = cluster();
-    s3.script("metadata.py");
+    let (cluster, s3) = shared(ClusterOptions::default());
+    let [meta, other] = ["meta", "other"].map(|name| cluster.unique(name));
+    s3.script_with("metadata.py", &[&meta, &other]);
 }
 
 #[test]
 fn a_block_of_customer_keys_is_enforced_and_outlasts_a_new_bucket_key() {
-    let (cluster, s3) = cluster();
-    s3.script("settings.py");
-    cluster.succeed(&["admin", "encryption", "create", "team"]);
-    cluster.sh("bucket set-encryption-key s3v/settings --key team");
-    let setting = s3.call_with_query("GET", ("/settings", &[("encryption", "")]), b"");
+    let (cluster, s3) = shared(ClusterOptions::default());
+    let [bucket, key] = ["settings", "team"].map(|name| cluster.unique(name));
+    s3.script_with("settings.py", &[&bucket]);
+    cluster.succeed(&["admin", "encryption", "create", &key]);
+    cluster.sh(&format!(
+        "bucket set-encryption-key s3v/{bucket} --key {key}"
+    ));
+    let setting = s3.call_with_query("GET", (&format!("/{bucket}"), &[("encryption", "")]), b"");
     assert_eq!(setting.element("EncryptionType"), "SSE-C");
 }
 
 #[test]
 fn boto3_works_with_its_defaults() {
-    let (_cluster, s3) = cluster();
+    let (_cluster, s3) = shared(ClusterOptions::default());
     s3.script("defaults.py");
 }
 
@@ -114,7 +124,7 @@ fn browsers_upload_within_form_policies_and_cors_rules() {
 
 #[test]
 fn boto3_uploads_in_parts() {
-    let (_cluster, s3) = cluster();
+    let (_cluster, s3) = shared(ClusterOptions::default());
     s3.script("multipart.py");
 }
 

@@ -1,37 +1,52 @@
 //! The group, ACL and quota of a directory hold for every interface, and outlast its keys.
 
 use std::fs;
+use std::path::PathBuf;
 
 use nix::errno::Errno;
 use ozone_tests::s3::S3;
 use ozone_tests::shell::{errno, run};
 use ozone_tests::{Cluster, ClusterOptions};
 
+use crate::root_key::client_of_root;
+
 fn start(sets: &[&str]) -> (Cluster, S3) {
     let mut options = ClusterOptions::with_fso_buckets();
     options.sets.extend(sets.iter().map(|set| (*set).into()));
-    let cluster = Cluster::start(options);
-    let s3 = S3::of(&cluster, "root");
-    assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
+    with_bucket(Cluster::start(options))
+}
+
+fn shared() -> (Cluster, S3) {
+    with_bucket(Cluster::shared_with(ClusterOptions::with_fso_buckets()))
+}
+
+fn with_bucket(cluster: Cluster) -> (Cluster, S3) {
+    let (s3, bucket) = (client_of_root(&cluster), cluster.unique("bucket"));
+    assert_eq!(s3.call("PUT", &format!("/{bucket}"), b"").status, 200);
     (cluster, s3)
+}
+
+/// Returns the path of the bucket in the mount.
+fn root(cluster: &Cluster) -> PathBuf {
+    cluster
+        .mountpoint()
+        .join("s3v")
+        .join(cluster.unique("bucket"))
 }
 
 /// Runs a shell script in the bucket.
 fn script(cluster: &Cluster, text: &str) -> String {
-    run(
-        &cluster.mountpoint().join("s3v/bucket"),
-        "sh",
-        &["-ec", text],
-    )
+    run(&root(cluster), "sh", &["-ec", text])
 }
 
 #[test]
 fn a_directory_that_was_configured_or_written_into_outlasts_its_keys() {
-    let (cluster, s3) = start(&[]);
+    let (cluster, s3) = shared();
+    let bucket = cluster.unique("bucket");
     let kept = "acl appended created linked mode moved native owner quota truncated";
     let each = |method, name: &str, body: &[u8]| {
         for dir in kept.split(' ').chain(["read"]) {
-            let response = s3.call(method, &format!("/bucket/{dir}/{name}"), body);
+            let response = s3.call(method, &format!("/{bucket}/{dir}/{name}"), body);
             assert!(response.status < 300, "{}", response.text);
         }
     };
@@ -41,9 +56,14 @@ fn a_directory_that_was_configured_or_written_into_outlasts_its_keys() {
         "setfacl -d -m u:games:rwx acl; chmod 700 mode; chown games owner; cat read/first
          echo >>appended/first; : >truncated/first; touch created/new new; ln new linked; mv new moved",
     );
-    cluster.sh("key addacl -a user:games:w s3v/bucket/native");
-    cluster.sh("key setquota s3v/bucket/quota --space-quota 3MB");
-    assert_eq!(s3.call("DELETE", "/bucket/quota/", b"").status, 204);
+    cluster.sh(&format!("key addacl -a user:games:w s3v/{bucket}/native"));
+    cluster.sh(&format!(
+        "key setquota s3v/{bucket}/quota --space-quota 3MB"
+    ));
+    assert_eq!(
+        s3.call("DELETE", &format!("/{bucket}/quota/"), b"").status,
+        204
+    );
     each("DELETE", "first", b"");
     each("DELETE", "new", b"");
     assert_eq!(script(&cluster, "echo *").trim(), kept);
@@ -149,13 +169,14 @@ fn uploads_get_the_group_and_the_default_acl_that_files_of_the_mount_get() {
 
 #[test]
 fn hard_links_stay_on_one_side_of_a_space_quota() {
-    let (cluster, _) = start(&[]);
-    let at = |path| cluster.mountpoint().join("s3v/bucket").join(path);
+    let (cluster, _) = shared();
+    let bucket = cluster.unique("bucket");
+    let at = |path| root(&cluster).join(path);
     script(
         &cluster,
         "mkdir -p pool home/all/a home/all/b; echo x >home/all/a/f; ln home/all/a/f pool",
     );
-    let set_quota = "key setquota s3v/bucket/home --space-quota 12MB";
+    let set_quota = &format!("key setquota s3v/{bucket}/home --space-quota 12MB");
     let refusal = cluster.sh_refused(set_quota);
     assert!(refusal.contains("hard links outside"), "{refusal}");
     script(&cluster, "rm pool/f; touch pool/other");

@@ -3,8 +3,8 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 
+use ozone_tests::Cluster;
 use ozone_tests::s3::S3;
-use ozone_tests::{Cluster, ClusterOptions};
 
 struct Watched<'a> {
     cluster: &'a Cluster,
@@ -67,11 +67,12 @@ fn change_parts(key: &mut Watched<'_>) {
 
 #[test]
 fn every_change_of_content_changes_the_etag() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let s3 = S3::of(&cluster, "bilbo");
-    assert_eq!(s3.call("PUT", "/objects", b"").status, 200);
-    cluster.bucket("s3v", "files");
-    for bucket in ["objects", "files"] {
+    let cluster = Cluster::shared();
+    let s3 = S3::of(&cluster, &cluster.unique("bilbo"));
+    let (objects, files) = (&*cluster.unique("objects"), &*cluster.unique("files"));
+    assert_eq!(s3.call("PUT", &format!("/{objects}"), b"").status, 200);
+    cluster.bucket("s3v", files);
+    for bucket in [objects, files] {
         let mut key = Watched {
             cluster: &cluster,
             s3: &s3,
@@ -87,7 +88,7 @@ fn every_change_of_content_changes_the_etag() {
         file.write_all_at(b"more", 3).unwrap();
         drop(file);
         key.changed("a program that appends");
-        if bucket == "files" {
+        if bucket == files {
             change_parts(&mut key);
         }
         let other = key.path().with_file_name("zzz");
@@ -106,15 +107,17 @@ fn every_change_of_content_changes_the_etag() {
 
 #[test]
 fn a_conditional_change_fails_after_a_write_that_a_mount_has_only_buffered() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let s3 = S3::of(&cluster, "bilbo");
-    let path = cluster.bucket("s3v", "files").join("key");
+    let cluster = Cluster::shared();
+    let s3 = S3::of(&cluster, &cluster.unique("bilbo"));
+    let files = &*cluster.unique("files");
+    let path = cluster.bucket("s3v", files).join("key");
+    let key = &*format!("/{files}/key");
     for method in ["PUT", "DELETE"] {
-        let put = s3.call("PUT", "/files/key", b"old");
+        let put = s3.call("PUT", key, b"old");
         let condition = [("if-match", put.header("etag").unwrap())];
         let file = File::options().write(true).open(&path).unwrap();
         file.write_all_at(b"new", 0).unwrap();
-        let changed = s3.call_with_headers((method, "/files/key", &[]), &condition, b"");
+        let changed = s3.call_with_headers((method, key, &[]), &condition, b"");
         assert_eq!(changed.status, 412, "{method}: {}", changed.text);
         drop(file);
         assert_eq!(fs::read(&path).unwrap(), b"new");

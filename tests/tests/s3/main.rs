@@ -23,6 +23,7 @@ mod open_files;
 mod read_ahead;
 mod refusals;
 mod retries;
+mod root_key;
 mod sign_in;
 mod signatures;
 mod snapshots;

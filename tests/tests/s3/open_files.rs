@@ -44,16 +44,17 @@ fn no_operation_loses_a_write_or_widens_a_right() {
 
 #[test]
 fn a_rewrite_passes_readers_and_waits_for_writers() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
     let (path, second) = (
-        cluster.bucket("vol", "bucket").join("log"),
+        cluster.bucket(&vol, "bucket").join("log"),
         cluster.mount_again(),
     );
     let mut writer = File::create(&path).unwrap();
     writer.write_all(b"one").unwrap();
     writer.sync_all().unwrap();
-    let reader = File::open(second.path().join("vol/bucket/log")).unwrap();
-    let rewrite = "key rewrite -t RATIS -r ONE vol/bucket/log";
+    let reader = File::open(second.path().join(format!("{vol}/bucket/log"))).unwrap();
+    let rewrite = &format!("key rewrite -t RATIS -r ONE {vol}/bucket/log");
     assert!(cluster.sh_refused(rewrite).contains("a mount is writing"));
     writer.write_all(b" two").unwrap();
     drop(writer);

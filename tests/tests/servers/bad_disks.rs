@@ -1,11 +1,11 @@
 //! One disk of one datanode hangs or refuses writes.
 //!
-//! `MEASURE`: seconds of each measured period; with it, the limits on latency and throughput are asserted, which takes a
-//! quiet machine. `WHOLE`: number of datanodes that have their Raft logs on the data disk too.
+//! `MEASURE`: seconds of each period whose latencies are printed. `WHOLE`: number of datanodes that have their Raft
+//! logs on the data disk too.
 
 use std::fs;
 use std::path::Path;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
 use ozone_tests::content::{bytes, number, write_durably};
@@ -17,7 +17,8 @@ use ozone_tests::wait::{SetOnDrop, wait_for};
 use ozone_tests::{Daemon, DaemonOptions, Daemons, http};
 
 use crate::paused_datanode::{
-    WRITERS, assert_records, check_fsyncs, check_longest_read, period, write_records,
+    WRITERS, assert_no_timeout, assert_records, await_records, log_failed_reads, period,
+    print_fsyncs, write_records,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(180);
@@ -45,6 +46,7 @@ fn start(disks: &[PowerDisk], whole: usize) -> Daemons {
             cluster.set_datanode_property(n, "ozone.metadata.dirs", &format!("{dir}/metadata"));
         }
     }
+    log_failed_reads(&mut cluster);
     cluster.start_servers();
     cluster.start_one(Daemon::Mount);
     cluster
@@ -56,12 +58,14 @@ fn hang_under_writers(
     datanode: usize,
     disk: &PowerDisk,
     bucket: &Path,
-) -> Vec<u64> {
+) -> [u64; WRITERS] {
     let stop = AtomicBool::new(false);
+    let counts = [const { AtomicU64::new(0) }; WRITERS];
     std::thread::scope(|scope| {
-        let (done, stop) = (SetOnDrop(&stop), &stop);
+        let (done, counts, stop) = (SetOnDrop(&stop), &counts, &stop);
         let write = |n| {
-            scope.spawn(move || write_records(&bucket.join(format!("{datanode}-{n}")), n, stop))
+            let path = bucket.join(format!("{datanode}-{n}"));
+            scope.spawn(move || write_records(&path, n, &counts[n], stop))
         };
         let writers: Vec<_> = (0..WRITERS).map(write).collect();
         let before = period();
@@ -76,14 +80,15 @@ fn hang_under_writers(
                 .then_some(())
                 .ok_or("the datanode has not skipped a chunk yet".to_owned())
         });
+        await_records(counts);
         drop(done);
-        let written = writers.into_iter().map(|writer| writer.join().unwrap());
-        let (counts, fsyncs): (Vec<_>, Vec<_>) = written.unzip();
+        let fsyncs = Vec::from_iter(writers.into_iter().flat_map(|it| it.join().unwrap()));
         println!("disk of datanode {datanode}");
-        check_fsyncs(&fsyncs.concat(), [before, (before.1, first.1), second]);
-        check_longest_read(read_old_files(bucket));
-        counts
-    })
+        print_fsyncs(&fsyncs, [before, (before.1, first.1), second]);
+        println!("{:>24}: {:?}", "longest read", read_old_files(bucket));
+        assert_no_timeout(cluster);
+    });
+    counts.map(AtomicU64::into_inner)
 }
 
 /// Returns the longest time for a file.

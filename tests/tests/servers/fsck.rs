@@ -352,7 +352,8 @@ fn a_killed_check_resumes_with_its_findings_unless_its_path_was_replaced() {
         state.display()
     );
     let is_block = |path: &Path| path.extension().is_some_and(|end| end == "block");
-    without(&find(cluster.dir(), &is_block), || {
+    let replicas = find(cluster.dir(), &is_block);
+    without(&replicas, || {
         kill_once_saved(&options, &state, "00-lost");
     });
     let refused = report(&cluster.ozone(&fsck(&format!("{options} --deep"))), 3);
@@ -366,9 +367,15 @@ fn a_killed_check_resumes_with_its_findings_unless_its_path_was_replaced() {
     assert_eq!(paths(&found, "UNREADABLE"), ["/vol/tree/00-lost"]);
     assert!(found["files"] == 200 && found["extents"] == 1, "{found}");
     assert!(!state.exists());
-    // The OM has blocks of its own, and may have added one.
-    let fresh = report(&cluster.ozone(&fsck(&options)), 0);
-    assert!((1..=fresh["blocks"].as_u64().unwrap()).contains(&found["blocks"].as_u64().unwrap()));
+    report(&cluster.ozone(&fsck(&options)), 0);
+    // No block counts twice. Meanwhile the OM may add a block of its own, and that of the start's probe may be deleted.
+    let replicas = [replicas, find(cluster.dir(), &is_block)].concat();
+    let blocks =
+        std::collections::BTreeSet::from_iter(replicas.iter().map(|path| path.file_name()));
+    assert!(
+        (1..=blocks.len() as u64).contains(&found["blocks"].as_u64().unwrap()),
+        "{found}: {blocks:?}"
+    );
 
     let options = format!("{options} /vol/tree/.snapshot/nightly");
     report(&cluster.ozone(&fsck(&options)), 3);

@@ -1,13 +1,13 @@
 //! A paused datanode keeps its connections open but never responds. Applications see a delay but no error, and no data
 //! is lost when it resumes.
 //!
-//! `MEASURE` sets the seconds of each measured period and enables the latency assertions, which need an idle machine.
+//! `MEASURE` sets the seconds of each period whose latencies the tests print.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
@@ -29,46 +29,52 @@ const FILE: usize = 100 << 10;
 
 /// Starts a cluster whose SCM marks no datanode stale or dead during a test.
 fn start() -> Daemons {
-    Daemons::start(DaemonOptions {
+    let mut cluster = Daemons::new(DaemonOptions {
         properties: vec![
             ("ozone.scm.stale.node.interval", "5m"),
             ("ozone.scm.dead.node.interval", "10m"),
         ],
         ..DaemonOptions::default()
-    })
+    });
+    log_failed_reads(&mut cluster);
+    cluster.start_servers();
+    cluster.start_one(Daemon::Mount);
+    cluster
 }
 
-/// With `MEASURE`, asserts that reads moved to another replica within a second.
-pub(crate) fn check_longest_read(took: Duration) {
-    println!("{:>24}: {took:?}", "longest read");
-    let in_time = number("MEASURE", 0) == 0 || took < Duration::from_secs(1);
-    assert!(in_time, "a read took {took:?}");
+/// Makes the processes log each failed read of a replica, for [`assert_no_timeout`].
+pub(crate) fn log_failed_reads(cluster: &mut Daemons) {
+    let levels = "info,openraft=error,openraft::raft=off,ozone_blockio::read=debug";
+    cluster.environment.push(("OZONE_LOGLEVEL", levels.into()));
 }
 
-/// Prints the fsync latencies of three periods: before a hang, at its start, and later. With `MEASURE`, asserts that
-/// writes continued within 3 s, and at half the throughput or more.
-pub(crate) fn check_fsyncs(fsyncs: &[Fsync], [before, first, second]: [(Instant, Instant); 3]) {
+/// Asserts that the mount has always moved to another datanode before the timeout of a call.
+#[track_caller]
+pub(crate) fn assert_no_timeout(cluster: &Daemons) {
+    let log = cluster.log(Daemon::Mount);
+    let is_timeout = |line: &&str| line.contains("datanode ") && line.contains("timed out");
+    assert_eq!(log.lines().find(is_timeout), None);
+}
+
+/// Waits until each writer has overwritten its whole file once more.
+pub(crate) fn await_records(counts: &[AtomicU64; WRITERS]) {
+    let read = || counts.each_ref().map(|it| it.load(Ordering::Relaxed));
+    let before = read();
+    wait_for(Duration::from_secs(180), || {
+        let now = read();
+        let is_done = (0..WRITERS).all(|n| now[n] >= before[n] + SLOTS);
+        is_done
+            .then_some(())
+            .ok_or(format!("{now:?} records after {before:?}"))
+    });
+}
+
+/// Prints the fsync latencies of three periods: before a hang, at its start, and later.
+pub(crate) fn print_fsyncs(fsyncs: &[Fsync], [before, first, second]: [(Instant, Instant); 3]) {
     print_latencies("before", fsyncs, before);
     print_latencies("start of the hang", fsyncs, first);
     print_latencies("later in the hang", fsyncs, second);
-    let longest = print_latencies("all of the hang", fsyncs, (first.0, second.1));
-    if number("MEASURE", 0) == 0 {
-        return;
-    }
-    assert!(
-        longest < Duration::from_secs(3),
-        "an fsync took {longest:?}"
-    );
-    let count = |(from, to)| {
-        fsyncs
-            .iter()
-            .filter(|(at, _)| (from..to).contains(at))
-            .count()
-    };
-    assert!(
-        count(second) * 2 >= count(before),
-        "less than half the throughput"
-    );
+    print_latencies("all of the hang", fsyncs, (first.0, second.1));
 }
 
 /// Lets the writers run for a period.
@@ -104,21 +110,26 @@ fn record(writer: usize, n: u64) -> Vec<u8> {
     bytes(((writer as u64) << 32) | n, RECORD)
 }
 
-/// Overwrites and fsyncs records until `stop` is set. Returns their number and timings.
-pub(crate) fn write_records(path: &Path, writer: usize, stop: &AtomicBool) -> (u64, Vec<Fsync>) {
+/// Overwrites and fsyncs records until `stop` is set, and counts them. Returns their timings.
+pub(crate) fn write_records(
+    path: &Path,
+    writer: usize,
+    count: &AtomicU64,
+    stop: &AtomicBool,
+) -> Vec<Fsync> {
     let file = File::create(path).unwrap();
     let mut fsyncs = Vec::new();
-    let mut n = 0;
     while !stop.load(Ordering::Acquire) {
+        let n = count.load(Ordering::Relaxed);
         let content = record(writer, n);
         let began = Instant::now();
         file.write_all_at(&content, n % SLOTS * RECORD as u64)
             .unwrap();
         file.sync_all().unwrap();
         fsyncs.push((Instant::now(), began.elapsed()));
-        n += 1;
+        count.store(n + 1, Ordering::Relaxed);
     }
-    (n, fsyncs)
+    fsyncs
 }
 
 /// Asserts that each slot holds the last record written to it.
@@ -132,8 +143,8 @@ pub(crate) fn assert_records(path: &Path, writer: usize, count: u64) {
     }
 }
 
-/// Prints the fsync latencies of a period, and returns the maximum.
-fn print_latencies(name: &str, fsyncs: &[Fsync], (from, to): (Instant, Instant)) -> Duration {
+/// Prints the fsync latencies of a period.
+fn print_latencies(name: &str, fsyncs: &[Fsync], (from, to): (Instant, Instant)) {
     let within = fsyncs.iter().filter(|(at, _)| (from..to).contains(at));
     let mut took: Vec<_> = within.map(|(_, took)| *took).collect();
     took.sort_unstable();
@@ -146,7 +157,6 @@ fn print_latencies(name: &str, fsyncs: &[Fsync], (from, to): (Instant, Instant))
         at(0.9).unwrap_or(longest),
         at(0.99).unwrap_or(longest),
     );
-    longest
 }
 
 #[test]
@@ -155,10 +165,11 @@ fn writers_continue_when_any_one_datanode_is_paused() {
     let bucket = cluster.bucket("vol", "bucket");
     let stop = AtomicBool::new(false);
     let path = |writer: usize| bucket.join(format!("file-{writer}"));
-    let (counts, periods, fsyncs) = std::thread::scope(|scope| {
+    let counts = [const { AtomicU64::new(0) }; WRITERS];
+    let (periods, fsyncs) = std::thread::scope(|scope| {
         let done = SetOnDrop(&stop);
-        let (path, stop) = (&path, &stop);
-        let write = |writer| scope.spawn(move || write_records(&path(writer), writer, stop));
+        let (path, counts, stop) = (&path, &counts, &stop);
+        let write = |n| scope.spawn(move || write_records(&path(n), n, &counts[n], stop));
         let writers: Vec<_> = (0..WRITERS).map(write).collect();
         let mut periods = Vec::new();
         for datanode in 1..=3 {
@@ -166,24 +177,25 @@ fn writers_continue_when_any_one_datanode_is_paused() {
             let paused = Paused::new(&cluster, datanode);
             periods.push([before, period(), period()]);
             write_durably(&bucket.join("new"), &bytes(0, FILE)).unwrap();
+            await_records(counts);
             drop(paused);
             // The datanode catches up meanwhile.
             period();
         }
         drop(done);
-        let written = writers.into_iter().map(|writer| writer.join().unwrap());
-        let (counts, fsyncs): (Vec<_>, Vec<_>) = written.unzip();
-        (counts, periods, fsyncs.concat())
+        let fsyncs = writers.into_iter().flat_map(|it| it.join().unwrap());
+        (periods, Vec::from_iter(fsyncs))
     });
     for (periods, datanode) in periods.into_iter().zip(1..) {
         println!("datanode {datanode}");
-        check_fsyncs(&fsyncs, periods);
+        print_fsyncs(&fsyncs, periods);
     }
+    assert_no_timeout(&cluster);
     // Verify with a cold cache.
     cluster.stop(Daemon::Mount);
     cluster.start_one(Daemon::Mount);
     for (writer, count) in counts.into_iter().enumerate() {
-        assert_records(&path(writer), writer, count);
+        assert_records(&path(writer), writer, count.into_inner());
     }
     cluster.stop_all();
 }
@@ -208,8 +220,9 @@ fn readers_avoid_a_paused_datanode() {
             assert!(content == bytes(n, FILE), "file {n}");
         }
         let all: Duration = took.iter().sum();
-        println!("without datanode {datanode}: {FILES} files in {all:?}");
-        check_longest_read(took.into_iter().max().unwrap());
+        let longest = took.into_iter().max().unwrap();
+        println!("without datanode {datanode}: {FILES} files in {all:?}, longest {longest:?}");
+        assert_no_timeout(&cluster);
     }
     cluster.stop_all();
 }

@@ -14,14 +14,15 @@ const MIB: i64 = 1 << 20;
 
 #[test]
 fn fallocate_fails_beyond_the_free_space_and_the_quota() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    let mut file = File::create(cluster.bucket("vol", "bucket").join("f")).unwrap();
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
+    let mut file = File::create(cluster.bucket(&vol, "bucket").join("f")).unwrap();
     file.write_all(&bytes(1, 2 << 20)).unwrap();
     let (plain, keep) = (FallocateFlags::empty(), FallocateFlags::FALLOC_FL_KEEP_SIZE);
     for mode in [plain, keep, FallocateFlags::FALLOC_FL_ZERO_RANGE] {
         assert_eq!(fallocate(&file, mode, 0, 1 << 50), Err(Errno::ENOSPC));
     }
-    cluster.sh("bucket setquota vol/bucket --space-quota 3MB");
+    cluster.sh(&format!("bucket setquota {vol}/bucket --space-quota 3MB"));
     assert_eq!(fallocate(&file, plain, 0, 3 * MIB + 1), Err(Errno::EDQUOT));
     assert_eq!(file.metadata().unwrap().len(), 2 << 20);
     // Written bytes need no more space, and neither does a hole.

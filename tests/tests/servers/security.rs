@@ -111,7 +111,6 @@ fn secure_daemons_serve_only_authenticated_clients() {
 
     // Three clients: without a certificate, without TLS, and from another cluster.
     issue_client_cert(&secure_scm(&[]), "root", &file(&daemons, "stranger.pem"));
-    let started = Instant::now();
     let anonymous = daemons.ozone(&["sh", "volume", "info", "vol"]);
     assert_failed(&anonymous, &[CLIENT_FILE, "ozone admin cert client"]);
     let off = [
@@ -125,10 +124,14 @@ fn secure_daemons_serve_only_authenticated_clients() {
     assert_failed(&plaintext, &["speaks TLS", "ozone.security.enabled"]);
     let refused = run_with_cert(&daemons, "stranger.pem", &["sh", "volume", "list"]);
     assert_failed(&refused, &["root certificate that this side trusts"]);
-    assert!(
-        started.elapsed() < Duration::from_secs(50),
-        "the rejected clients kept retrying"
-    );
+    // A client that retries until its deadline reports one of these errors.
+    for output in [anonymous, plaintext, refused] {
+        let text = Refused::from(&output).text;
+        assert!(
+            !text.contains("cannot reach an OM") && !text.contains("timed out"),
+            "a rejected client kept retrying: {text}"
+        );
+    }
 
     // A user's certificate grants only that user's rights, and a join bundle allows only joining.
     issue_client_cert(&daemons, "bilbo", &file(&daemons, "bilbo.pem"));

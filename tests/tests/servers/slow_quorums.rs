@@ -1,6 +1,7 @@
 //! Three OMs, three SCMs and three datanodes on slow disks, on slow links, or short of CPU.
 //!
-//! With `MINUTES`, the writers run for so long, and a failover has a time limit. Such a run needs an idle machine.
+//! With `MINUTES`, the writers run for so long, and a failover may take only a few elections and no timeout of a
+//! writer. Such a run needs an idle machine.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -12,7 +13,12 @@ use ozone_tests::slow::{SlowDisks, SlowLinks};
 use ozone_tests::wait::{SetOnDrop, wait_for};
 use ozone_tests::{Daemon, DaemonOptions, Daemons, content};
 
+use crate::paused_datanode::assert_no_timeout;
+
 const OM_TENURE: &str = "this OM is the leader";
+const SCM_TENURE: &str = "became the leader";
+/// The most elections that may replace one leader. Each further one follows a split vote.
+const MAX_ELECTIONS: u64 = 5;
 
 fn start(scms: &mut Scms) {
     scms.start_primary();
@@ -28,13 +34,25 @@ fn om_logs(cluster: &Daemons) -> String {
     ALL.map(|n| cluster.log(Daemon::OmNode(n))).concat()
 }
 
+/// Returns the Raft term of each tenure of the OMs and of the SCMs.
+fn terms(scms: &Scms) -> [Vec<u64>; 2] {
+    let scm_logs = ALL.map(|n| scms.log(n)).concat();
+    [(om_logs(&scms.daemons), OM_TENURE), (scm_logs, SCM_TENURE)].map(|(log, message)| {
+        let term = |line: &str| {
+            let (_, rest) = line.split_once(&format!("{message} term="))?;
+            rest.split(' ').next()?.parse().ok()
+        };
+        log.lines().filter_map(term).collect()
+    })
+}
+
 /// Counts the tenures of the OMs and of the SCMs.
 fn tenures(scms: &Scms) -> [usize; 2] {
-    let scm_logs = ALL.map(|n| scms.log(n)).concat();
-    [
-        om_logs(&scms.daemons).matches(OM_TENURE).count(),
-        scm_logs.matches("became the leader").count(),
-    ]
+    terms(scms).map(|terms| terms.len())
+}
+
+fn latest_terms(scms: &Scms) -> [u64; 2] {
+    terms(scms).map(|terms| terms.into_iter().max().unwrap())
 }
 
 /// Returns the id and the leader of each pipeline.
@@ -76,7 +94,6 @@ fn write_and_verify(cluster: &Daemons, round: &str) {
 
 fn keeps_and_replaces_leaders(scms: &mut Scms) {
     let (before, is_long) = (tenures(scms), content::number("MINUTES", 0) > 0);
-    let assert_prompt = |killed: Instant| assert!(!is_long || killed.elapsed().as_secs() < 30);
     let mut pipelines = None;
     for round in content::rounds(2) {
         write_and_verify(&scms.daemons, &round.to_string());
@@ -89,7 +106,7 @@ fn keeps_and_replaces_leaders(scms: &mut Scms) {
     }
 
     let (om, scm) = (Daemon::OmNode(scms.daemons.om_leader()), scms.leader());
-    let killed = Instant::now();
+    let (killed, old) = (Instant::now(), latest_terms(scms));
     scms.daemons.kill9(om);
     scms.kill9(scm);
     wait_for(TIMEOUT, || {
@@ -98,19 +115,26 @@ fn keeps_and_replaces_leaders(scms: &mut Scms) {
             .then_some(())
             .ok_or(format!("tenures: {now:?}"))
     });
-    println!("new leaders after {:.1?}", killed.elapsed());
-    assert_prompt(killed);
+    let new = latest_terms(scms);
+    let elections = (new[0] - old[0]).max(new[1] - old[1]);
+    println!(
+        "new leaders after {:.1?} and {elections} elections",
+        killed.elapsed()
+    );
+    assert!(
+        !is_long || elections <= MAX_ELECTIONS,
+        "terms {old:?} and {new:?}"
+    );
     write_and_verify(&scms.daemons, "failover");
 
     // A long run kills each datanode, and so the leader of each pipeline.
     for datanode in ALL.map(Daemon::Datanode) {
-        let killed = Instant::now();
         scms.daemons.kill9(datanode);
         write_and_verify(&scms.daemons, &format!("without-{datanode}"));
-        assert_prompt(killed);
         if !is_long {
             break;
         }
+        assert_no_timeout(&scms.daemons);
         scms.daemons.start_one(datanode);
     }
     assert!(!om_logs(&scms.daemons).contains("--recover"));

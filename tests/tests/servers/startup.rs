@@ -311,7 +311,7 @@ fn a_malformed_configuration_file_is_refused() {
 
 #[test]
 fn mounting_a_non_om_address_reports_the_address() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
     let ports = fs::read_to_string(cluster.dir().join("ports.properties")).unwrap();
     let port = ports
         .lines()

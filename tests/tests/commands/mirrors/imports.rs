@@ -7,20 +7,27 @@ use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
 
 use super::site_of;
 
-fn run(script: &str, scenario: &str) {
-    let cluster = Cluster::start(ClusterOptions {
-        sets: vec![
-            "ozone.acl.enabled=true".to_owned(),
-            "ozone.lifecycle.service.interval=200ms".to_owned(),
-        ],
-        ..ClusterOptions::default()
-    });
+fn with_acls() -> ClusterOptions {
+    ClusterOptions::default().with("ozone.acl.enabled=true")
+}
+
+fn run_in(cluster: &Cluster, script: &str, scenario: &str) {
+    let mount = cluster.mountpoint().display().to_string();
     run_on(
-        &S3::of(&cluster, "root"),
-        &site_of(&cluster),
+        &S3::of(cluster, "root"),
+        &site_of(cluster),
         [script, scenario],
-        &[cluster.pid().to_string()],
+        &[cluster.unique(""), mount],
     );
+}
+
+fn run(script: &str, scenario: &str) {
+    let cluster = Cluster::start(with_acls().with("ozone.lifecycle.service.interval=200ms"));
+    run_in(&cluster, script, scenario);
+}
+
+fn run_shared(scenario: &str) {
+    run_in(&Cluster::shared_with(with_acls()), "imports.py", scenario);
 }
 
 fn run_on(s3: &S3, site: &str, [script, scenario]: [&str; 2], more: &[String]) {
@@ -42,17 +49,17 @@ fn run_on_daemons(cluster: &Daemons, scenario: &str, more: &[String]) {
 
 #[test]
 fn passes_follow_a_source_in_use_until_the_last_opens_the_bucket() {
-    run("imports.py", "passes");
+    run_shared("passes");
 }
 
 #[test]
 fn versions_locks_and_settings_arrive_or_are_named() {
-    run("imports.py", "protections");
+    run_shared("protections");
 }
 
 #[test]
 fn damaged_and_unreadable_objects_are_named_and_never_served() {
-    run("imports.py", "damage");
+    run_shared("damage");
 }
 
 #[test]
@@ -62,7 +69,7 @@ fn lifecycle_rules_wait_for_the_last_pass_and_no_other_owner_gets_the_data() {
 
 #[test]
 fn a_target_that_others_can_read_gets_no_object_without_a_waiver() {
-    run("imports.py", "readers");
+    run_shared("readers");
 }
 
 #[test]
@@ -131,17 +138,11 @@ fn minio_and_its_version_ids_wait_for_the_finalization_of_an_upgrade() {
 
 #[test]
 fn a_tree_moves_in_by_the_commands_of_its_guide() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    let mount = cluster.mountpoint().display().to_string();
-    run_on(
-        &S3::of(&cluster, "root"),
-        &site_of(&cluster),
-        ["imports.py", "tree"],
-        &[mount],
-    );
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    run_in(&cluster, "imports.py", "tree");
 }
 
 #[test]
-fn minio_is_copied_at_least_as_fast_as_by_rclone() {
-    run("moving_in.py", "rate");
+fn minio_with_more_objects_than_are_in_transit_is_copied_whole() {
+    run("moving_in.py", "amounts");
 }

@@ -158,12 +158,22 @@ const MOVES: &str =
 
 /// Returns a cluster in which `vol/source` has [`TREE`] and is mirrored to `vol/target`.
 fn mirrored() -> (Cluster, PathBuf, PathBuf) {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let source = cluster.bucket("vol", "source");
+    mirrored_on(Cluster::start(ClusterOptions::default()))
+}
+
+/// Like [`mirrored`], in the [volume](Cluster::volume) of this test.
+fn mirrored_on(cluster: Cluster) -> (Cluster, PathBuf, PathBuf) {
+    let vol = cluster.volume();
+    let source = cluster.bucket(&vol, "source");
     script(&source, TREE);
-    mirror(&cluster, RUN);
+    mirror(&cluster, &run_line(&vol));
     let target = source.with_file_name("target");
     (cluster, source, target)
+}
+
+/// Returns [`RUN`] for another volume.
+fn run_line(vol: &str) -> String {
+    format!("run {vol}/source {vol}/target")
 }
 
 const RUN: &str = "run vol/source vol/target";

@@ -73,7 +73,9 @@ fn rounds_between_secure_clusters_send_only_changes() {
 
 #[test]
 fn only_its_own_mirror_changes_a_target() {
-    let (cluster, source, target) = mirrored();
+    let (cluster, source, target) = mirrored_on(Cluster::shared());
+    let vol = cluster.volume();
+    let round = run_line(&vol);
     assert_eq!(errno(fs::write(target.join("new"), "x")), Errno::EROFS);
     assert_eq!(
         errno(fs::OpenOptions::new().append(true).open(target.join("two"))),
@@ -85,8 +87,8 @@ fn only_its_own_mirror_changes_a_target() {
     );
     let base = snapshots(&target).remove(0);
     for line in [
-        "key rename vol/target one x",
-        &format!("snapshot restore vol/target {base}"),
+        &format!("key rename {vol}/target one x"),
+        &format!("snapshot restore {vol}/target {base}"),
     ] {
         assert!(
             cluster.sh_refused(line).contains("read-only mirror"),
@@ -94,29 +96,41 @@ fn only_its_own_mirror_changes_a_target() {
         );
     }
 
-    let other = cluster.bucket("vol", "other");
+    let other = cluster.bucket(&vol, "other");
     script(&other, "echo own >file");
     let before = capture(&other);
-    assert_refused(&cluster, "run vol/source vol/other", "other data");
-    assert_refused(&cluster, "restore vol/target vol/other", "other data");
-    assert_refused(&cluster, "run vol/other vol/target", "other data");
+    assert_refused(
+        &cluster,
+        &format!("run {vol}/source {vol}/other"),
+        "other data",
+    );
+    assert_refused(
+        &cluster,
+        &format!("restore {vol}/target {vol}/other"),
+        "other data",
+    );
+    assert_refused(
+        &cluster,
+        &format!("run {vol}/other {vol}/target"),
+        "other data",
+    );
     assert_same(&before, &capture(&other), "after the refusals");
     assert_eq!((snapshots(&other).len(), snapshots(&source).len()), (0, 1));
 
     // Another snapshot of the same name is no base.
     delete_held(&cluster, "source", &base);
-    cluster.sh(&format!("snapshot create vol/source {base}"));
-    assert_eq!(mirror(&cluster, RUN)["bytes"], 0);
+    cluster.sh(&format!("snapshot create {vol}/source {base}"));
+    assert_eq!(mirror(&cluster, &round)["bytes"], 0);
     assert!(snapshots(&target).contains(&format!("kept-{base}")));
     assert_equal(&source, &target, "after the refusals");
 }
 
 pub(super) fn delete_held(cluster: &Cluster, bucket: &str, name: &str) {
-    let id = name.split('-').nth(1).unwrap();
+    let (vol, id) = (cluster.volume(), name.split('-').nth(1).unwrap());
     cluster.sh(&format!(
-        "snapshot release vol/{bucket} {name} --name mirror:{id}"
+        "snapshot release {vol}/{bucket} {name} --name mirror:{id}"
     ));
-    cluster.sh(&format!("snapshot delete vol/{bucket} {name}"));
+    cluster.sh(&format!("snapshot delete {vol}/{bucket} {name}"));
 }
 
 #[test]
@@ -180,12 +194,18 @@ fn a_round_whose_snapshot_is_deleted_is_undone() {
 
 #[test]
 fn a_round_continues_after_a_refused_failover() {
-    let (cluster, source, target) = mirrored();
+    let (cluster, source, target) = mirrored_on(Cluster::shared());
+    let vol = cluster.volume();
+    let round = run_line(&vol);
     script(&source, "seq 999 >new");
-    interrupt(&cluster, RUN, &target.join("new"));
+    interrupt(&cluster, &round, &target.join("new"));
     delete_held(&cluster, "target", &snapshots(&target)[0]);
-    assert_refused(&cluster, "failover vol/target", "run its mirror");
-    mirror(&cluster, RUN);
+    assert_refused(
+        &cluster,
+        &format!("failover {vol}/target"),
+        "run its mirror",
+    );
+    mirror(&cluster, &round);
     assert_equal(&source, &target, "after the round");
 }
 
@@ -294,18 +314,28 @@ fn the_requests_of_a_round_do_not_grow_with_the_bucket() {
 
 #[test]
 fn a_mirror_names_the_limits_that_it_does_not_copy_or_that_stop_it() {
-    let (cluster, source, target) = mirrored();
-    cluster.sh("key setquota vol/source/a --namespace-quota 100");
-    cluster.sh("prefix addacl -a user:games:r vol/source/a/");
-    cluster.sh("bucket setquota vol/target --namespace-quota 30");
+    let (cluster, source, target) = mirrored_on(Cluster::shared());
+    let vol = cluster.volume();
+    let round = run_line(&vol);
+    cluster.sh(&format!(
+        "key setquota {vol}/source/a --namespace-quota 100"
+    ));
+    cluster.sh(&format!("prefix addacl -a user:games:r {vol}/source/a/"));
+    cluster.sh(&format!(
+        "bucket setquota {vol}/target --namespace-quota 30"
+    ));
     script(&source, "seq 30 | xargs touch");
     for text in ["directory quotas", "Raise that quota"] {
-        assert_refused(&cluster, RUN, text);
+        assert_refused(&cluster, &round, text);
     }
-    cluster.sh("bucket clrquota vol/target --namespace-quota");
-    mirror(&cluster, RUN);
+    cluster.sh(&format!("bucket clrquota {vol}/target --namespace-quota"));
+    mirror(&cluster, &round);
     assert_equal(&source, &target, "without the quota");
-    assert!(cluster.sh("prefix getacl vol/target/a/").contains("games"));
+    assert!(
+        cluster
+            .sh(&format!("prefix getacl {vol}/target/a/"))
+            .contains("games")
+    );
 }
 
 #[test]

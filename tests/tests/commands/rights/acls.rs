@@ -5,27 +5,28 @@ use std::os::unix::fs::PermissionsExt;
 
 use super::{ADMIN, OTHER, OWNER, Secure, script_as};
 
-/// Starts a cluster with the bucket `vol/bucket`, which the other user may enter and list.
-fn shared_bucket() -> Secure {
-    let secure = Secure::start();
-    secure.ok(ADMIN, &format!("sh volume create vol --user {OWNER}"));
-    secure.ok(OWNER, "sh bucket create vol/bucket");
-    secure.ok(OWNER, &format!("sh volume addacl -a user:{OTHER}:r vol"));
+/// Creates `bucket`, which the other user may enter and list, in the volume of the test. Returns that volume.
+fn create_bucket(secure: &Secure) -> String {
+    let vol = secure.cluster.volume();
+    secure.ok(ADMIN, &format!("sh volume create {vol} --user {OWNER}"));
+    secure.ok(OWNER, &format!("sh bucket create {vol}/bucket"));
+    secure.ok(OWNER, &format!("sh volume addacl -a user:{OTHER}:r {vol}"));
     secure.ok(
         OWNER,
-        &format!("sh bucket addacl -a user:{OTHER}:rl vol/bucket"),
+        &format!("sh bucket addacl -a user:{OTHER}:rl {vol}/bucket"),
     );
-    secure
+    vol
 }
 
 #[test]
 fn new_keys_inherit_default_entries_of_buckets_and_prefixes() {
-    let secure = shared_bucket();
-    let put = |key: &str| secure.ok(OWNER, &format!("sh key put vol/bucket/{key} input"));
+    let secure = Secure::shared();
+    let vol = create_bucket(&secure);
+    let put = |key: &str| secure.ok(OWNER, &format!("sh key put {vol}/bucket/{key} input"));
     let may_read = |key: &str| {
-        let by_shell = secure.may(OTHER, &format!("sh key cat vol/bucket/{key}"));
+        let by_shell = secure.may(OTHER, &format!("sh key cat {vol}/bucket/{key}"));
         assert_eq!(
-            secure.may_in_mount(OTHER, &format!("cat vol/bucket/{key}")),
+            secure.may_in_mount(OTHER, &format!("cat {vol}/bucket/{key}")),
             by_shell,
             "{key}"
         );
@@ -34,7 +35,7 @@ fn new_keys_inherit_default_entries_of_buckets_and_prefixes() {
     put("before");
     secure.ok(
         OWNER,
-        &format!("sh prefix addacl -a user:{OTHER}:r[DEFAULT] vol/bucket/open/"),
+        &format!("sh prefix addacl -a user:{OTHER}:r[DEFAULT] {vol}/bucket/open/"),
     );
     put("open/deep/key");
     put("closed/key");
@@ -42,18 +43,19 @@ fn new_keys_inherit_default_entries_of_buckets_and_prefixes() {
 
     secure.ok(
         OWNER,
-        &format!("sh bucket addacl -a user:{OTHER}:r[DEFAULT] vol/bucket"),
+        &format!("sh bucket addacl -a user:{OTHER}:r[DEFAULT] {vol}/bucket"),
     );
     put("after/deep/key");
-    assert!(secure.may_in_mount(OWNER, "echo > vol/bucket/mounted"));
+    assert!(secure.may_in_mount(OWNER, &format!("echo > {vol}/bucket/mounted")));
     assert!(may_read("after/deep/key") && may_read("mounted") && !may_read("before"));
 }
 
 #[test]
 fn a_chmod_that_shuts_out_other_users_leaves_a_grantee_only_its_entry() {
-    let secure = shared_bucket();
+    let secure = Secure::shared();
+    let vol = create_bucket(&secure);
     for (dir, modes) in [("once", "770"), ("twice", "707 770")] {
-        let dir = format!("vol/bucket/{dir}");
+        let dir = format!("{vol}/bucket/{dir}");
         assert!(secure.may_in_mount(ADMIN, &format!("mkdir -m 777 {dir}")));
         secure.ok(ADMIN, &format!("sh key addacl -a user:{OTHER}:rl {dir}/"));
         let may_create = |name: &str| {
@@ -72,14 +74,15 @@ fn a_chmod_that_shuts_out_other_users_leaves_a_grantee_only_its_entry() {
 
 #[test]
 fn buffering_does_not_change_the_effect_of_chown_and_chmod_on_native_entries() {
-    let secure = shared_bucket();
-    let bucket = secure.cluster.mountpoint().join("vol/bucket");
+    let secure = Secure::shared();
+    let vol = create_bucket(&secure);
+    let bucket = secure.cluster.mountpoint().join(format!("{vol}/bucket"));
     for (n, first) in [format!("chown {OWNER}:"), "chmod 700".into()]
         .iter()
         .enumerate()
     {
         let [buffered, synced] = ["true", "sync"].map(|between| {
-            let dir = format!("vol/bucket/{between}{n}");
+            let dir = format!("{vol}/bucket/{between}{n}");
             let script = format!("mkdir -m 770 {dir} && chown {OTHER}: {dir}");
             assert!(secure.may_in_mount(ADMIN, &script));
             secure.ok(ADMIN, &format!("sh key addacl -a user:{OTHER}:rl {dir}/"));
@@ -96,7 +99,8 @@ fn buffering_does_not_change_the_effect_of_chown_and_chmod_on_native_entries() {
 
 #[test]
 fn chmod_and_addacl_change_the_same_rights_and_survive_a_kill() {
-    let mut secure = shared_bucket();
+    let mut secure = Secure::start();
+    create_bucket(&secure);
     secure.ok(OWNER, "sh key put vol/bucket/key input");
     let file = secure.cluster.mountpoint().join("vol/bucket/key");
     let may_read = |secure: &Secure| {
@@ -130,87 +134,109 @@ fn chmod_and_addacl_change_the_same_rights_and_survive_a_kill() {
 
 #[test]
 fn a_private_directory_hides_its_keys_from_listings_and_snapshots() {
-    let secure = shared_bucket();
-    let script = "mkdir -m 700 vol/bucket/private && echo > vol/bucket/private/diary && echo > vol/bucket/visible";
-    assert!(secure.may_in_mount(OWNER, script));
-    secure.ok(OWNER, "sh snapshot create vol/bucket monday");
-    let listed = secure.ok(OTHER, "sh key list vol/bucket");
+    let secure = Secure::shared();
+    let vol = create_bucket(&secure);
+    let script = format!(
+        "mkdir -m 700 {vol}/bucket/private && echo > {vol}/bucket/private/diary && echo > {vol}/bucket/visible"
+    );
+    assert!(secure.may_in_mount(OWNER, &script));
+    secure.ok(OWNER, &format!("sh snapshot create {vol}/bucket monday"));
+    let listed = secure.ok(OTHER, &format!("sh key list {vol}/bucket"));
     assert!(
         listed.contains("visible") && !listed.contains("diary"),
         "{listed}"
     );
-    for root in ["vol/bucket", "vol/bucket/.snapshot/monday"] {
+    for root in [
+        format!("{vol}/bucket"),
+        format!("{vol}/bucket/.snapshot/monday"),
+    ] {
         assert!(secure.may(OTHER, &format!("sh key cat {root}/visible")));
         assert!(!secure.may(OTHER, &format!("sh key cat {root}/private/diary")));
     }
-    assert!(secure.may_in_mount(OTHER, "cat vol/bucket/.snapshot/monday/visible"));
-    assert!(!secure.may(OTHER, "sh key cp vol/bucket private/diary copy"));
+    assert!(secure.may_in_mount(OTHER, &format!("cat {vol}/bucket/.snapshot/monday/visible")));
+    assert!(!secure.may(OTHER, &format!("sh key cp {vol}/bucket private/diary copy")));
 
     // A link gives no rights on its source.
-    secure.ok(ADMIN, &format!("sh volume create own --user {OTHER}"));
-    secure.ok(OTHER, "sh bucket link vol/bucket own/link");
-    assert!(!secure.may(OTHER, "sh key cat own/link/private/diary"));
-    assert!(!secure.may(OTHER, "sh key delete own/link/visible"));
+    let own = secure.cluster.unique("own");
+    secure.ok(ADMIN, &format!("sh volume create {own} --user {OTHER}"));
+    secure.ok(OTHER, &format!("sh bucket link {vol}/bucket {own}/link"));
+    assert!(!secure.may(OTHER, &format!("sh key cat {own}/link/private/diary")));
+    assert!(!secure.may(OTHER, &format!("sh key delete {own}/link/visible")));
 }
 
 #[test]
 fn neither_a_shared_path_nor_a_parent_directory_gives_rights_on_the_keys_of_others() {
-    let secure = shared_bucket();
+    let secure = Secure::shared();
+    let vol = create_bucket(&secure);
     secure.ok(
         OWNER,
-        &format!("sh bucket addacl -a user:{OTHER}:c vol/bucket"),
+        &format!("sh bucket addacl -a user:{OTHER}:c {vol}/bucket"),
     );
-    secure.ok(OTHER, "sh key put vol/bucket/home/other/first input");
-    secure.ok(OWNER, "sh key put vol/bucket/home/owner/key input");
-    assert!(!secure.may(OTHER, "sh key delete vol/bucket/home/owner/key"));
-    assert!(!secure.may(OTHER, "fs -rm -r -skipTrash /vol/bucket/home/owner"));
-    assert!(secure.may(OTHER, "fs -rm -r -skipTrash /vol/bucket/home/other"));
+    secure.ok(
+        OTHER,
+        &format!("sh key put {vol}/bucket/home/other/first input"),
+    );
+    secure.ok(
+        OWNER,
+        &format!("sh key put {vol}/bucket/home/owner/key input"),
+    );
+    assert!(!secure.may(OTHER, &format!("sh key delete {vol}/bucket/home/owner/key")));
+    assert!(!secure.may(
+        OTHER,
+        &format!("fs -rm -r -skipTrash /{vol}/bucket/home/owner")
+    ));
+    assert!(secure.may(
+        OTHER,
+        &format!("fs -rm -r -skipTrash /{vol}/bucket/home/other")
+    ));
 
-    assert!(secure.may_in_mount(OTHER, "mkdir -m 777 vol/bucket/trap"));
+    assert!(secure.may_in_mount(OTHER, &format!("mkdir -m 777 {vol}/bucket/trap")));
     assert!(secure.may_in_mount(
         OWNER,
-        "mkdir -m 700 vol/bucket/trap/private && echo > vol/bucket/trap/private/key"
+        &format!("mkdir -m 700 {vol}/bucket/trap/private && echo > {vol}/bucket/trap/private/key")
     ));
-    assert!(!secure.may(OTHER, "fs -rm -r -skipTrash /vol/bucket/trap"));
-    secure.ok(OWNER, "sh key cat vol/bucket/trap/private/key");
+    assert!(!secure.may(OTHER, &format!("fs -rm -r -skipTrash /{vol}/bucket/trap")));
+    secure.ok(OWNER, &format!("sh key cat {vol}/bucket/trap/private/key"));
 }
 
 #[test]
 fn a_deny_holds_under_other_spellings_and_names_of_a_key() {
-    let secure = shared_bucket();
+    let secure = Secure::shared();
+    let vol = create_bucket(&secure);
     secure.ok(
         OWNER,
-        &format!("sh bucket addacl -a user:{OTHER}:c vol/bucket"),
+        &format!("sh bucket addacl -a user:{OTHER}:c {vol}/bucket"),
     );
     assert!(secure.may_in_mount(
         OTHER,
-        "mkdir vol/bucket/dir vol/bucket/free && echo > vol/bucket/dir/kept"
+        &format!("mkdir {vol}/bucket/dir {vol}/bucket/free && echo > {vol}/bucket/dir/kept")
     ));
     let policy = r#"{"Statement":{"Effect":"Deny","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::bucket/dir/kept"}}"#;
     fs::write(secure.cluster.scratch().join("policy"), policy).unwrap();
-    secure.ok(OWNER, "s3 setpolicy vol/bucket policy");
+    secure.ok(OWNER, &format!("s3 setpolicy {vol}/bucket policy"));
     for line in [
-        "cat vol/bucket/dir/kept",
-        "cp vol/bucket dir/kept/ copy",
-        "rename vol/bucket dir moved",
-        "rename vol/bucket dir/kept moved",
+        format!("cat {vol}/bucket/dir/kept"),
+        format!("cp {vol}/bucket dir/kept/ copy"),
+        format!("rename {vol}/bucket dir moved"),
+        format!("rename {vol}/bucket dir/kept moved"),
     ] {
         assert!(!secure.may(OTHER, &format!("sh key {line}")), "{line}");
     }
-    secure.ok(OTHER, "sh key rename vol/bucket free moved");
+    secure.ok(OTHER, &format!("sh key rename {vol}/bucket free moved"));
 }
 
 #[test]
 fn publishing_and_unpublishing_leaves_the_other_entries() {
-    let secure = shared_bucket();
-    secure.ok(OWNER, "sh key put vol/bucket/key input");
-    let acl = || secure.ok(OWNER, "sh key getacl vol/bucket/key");
+    let secure = Secure::shared();
+    let vol = create_bucket(&secure);
+    secure.ok(OWNER, &format!("sh key put {vol}/bucket/key input"));
+    let acl = || secure.ok(OWNER, &format!("sh key getacl {vol}/bucket/key"));
     let before = acl();
     for entry in ["world::r", "anonymous::r"] {
-        secure.ok(OWNER, &format!("sh key addacl -a {entry} vol/bucket/key"));
+        secure.ok(OWNER, &format!("sh key addacl -a {entry} {vol}/bucket/key"));
         secure.ok(
             OWNER,
-            &format!("sh key removeacl -a {entry} vol/bucket/key"),
+            &format!("sh key removeacl -a {entry} {vol}/bucket/key"),
         );
         assert_eq!(acl(), before, "{entry}");
     }
@@ -218,35 +244,47 @@ fn publishing_and_unpublishing_leaves_the_other_entries() {
 
 #[test]
 fn tools_use_an_existing_bucket_without_the_right_to_create_it() {
-    let secure = shared_bucket();
+    let secure = Secure::shared();
+    let vol = create_bucket(&secure);
     secure.ok(
         OWNER,
-        &format!("sh bucket addacl -a user:{OTHER}:c vol/bucket"),
+        &format!("sh bucket addacl -a user:{OTHER}:c {vol}/bucket"),
     );
-    secure.ok(OTHER, "freon ockg -v vol -b bucket -n 3 -s 100000 -p load");
-    secure.ok(OTHER, "freon ockv -v vol -b bucket -n 3 -p load");
-    secure.ok(OTHER, "fs -mkdir -p /vol/bucket/a/b");
-    secure.ok(OTHER, "fs -put input /vol/bucket/a/b/key");
-    secure.ok(OTHER, "fs -rm -r -skipTrash /vol/bucket/a");
+    secure.ok(
+        OTHER,
+        &format!("freon ockg -v {vol} -b bucket -n 3 -s 100000 -p load"),
+    );
+    secure.ok(
+        OTHER,
+        &format!("freon ockv -v {vol} -b bucket -n 3 -p load"),
+    );
+    secure.ok(OTHER, &format!("fs -mkdir -p /{vol}/bucket/a/b"));
+    secure.ok(OTHER, &format!("fs -put input /{vol}/bucket/a/b/key"));
+    secure.ok(OTHER, &format!("fs -rm -r -skipTrash /{vol}/bucket/a"));
 }
 
 #[test]
 fn the_command_line_sets_canned_acls() {
-    let secure = shared_bucket();
-    secure.ok(OWNER, "sh key put vol/bucket/key input");
+    let secure = Secure::shared();
+    let vol = create_bucket(&secure);
+    secure.ok(OWNER, &format!("sh key put {vol}/bucket/key input"));
     for (acl, is_open) in [("authenticated-read", true), ("private", false)] {
-        secure.ok(OWNER, &format!("s3 setacl vol/bucket {acl} --key key"));
-        assert_eq!(secure.may(OTHER, "sh key cat vol/bucket/key"), is_open);
+        secure.ok(OWNER, &format!("s3 setacl {vol}/bucket {acl} --key key"));
+        assert_eq!(
+            secure.may(OTHER, &format!("sh key cat {vol}/bucket/key")),
+            is_open
+        );
     }
-    assert!(!secure.may(OTHER, "s3 setacl vol/bucket public-read"));
-    secure.ok(OWNER, "s3 setacl vol/bucket public-read");
-    let acl = secure.ok(OWNER, "sh bucket getacl vol/bucket");
+    assert!(!secure.may(OTHER, &format!("s3 setacl {vol}/bucket public-read")));
+    secure.ok(OWNER, &format!("s3 setacl {vol}/bucket public-read"));
+    let acl = secure.ok(OWNER, &format!("sh bucket getacl {vol}/bucket"));
     assert!(acl.contains("ANONYMOUS") && !acl.contains(OTHER), "{acl}");
 }
 
 #[test]
 fn under_a_policy_or_a_prefix_acl_a_rename_needs_more_than_the_right_to_delete() {
-    let secure = shared_bucket();
+    let secure = Secure::start();
+    create_bucket(&secure);
     let grant =
         |kind, rights, name| format!("{kind} addacl -a user:{OTHER}:{rights} vol/bucket/{name}");
     let put = |key| format!("key put vol/bucket/{key} input");

@@ -6,8 +6,8 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use nix::unistd::User;
+use ozone_tests::Cluster;
 use ozone_tests::cluster::SecondMount;
-use ozone_tests::{Cluster, ClusterOptions};
 
 use super::{ADMIN, MEMBER, OTHER, OWNER, Secure, allowed};
 
@@ -25,21 +25,25 @@ impl Secure {
             self.cluster.om_address(),
             dir.path().display()
         );
-        SecondMount::spawn(self.command(ADMIN, &line), dir)
+        self.cluster
+            .adopt(SecondMount::spawn(self.command(ADMIN, &line), dir))
     }
 }
 
 impl Checked {
     /// The owner has a `tree` and a `flat` bucket, each with `dir/key`. The other users may pass through the volume.
-    fn start() -> Self {
-        let secure = Secure::start();
-        secure.ok(ADMIN, &format!("sh volume create vol --user {OWNER}"));
+    fn new(secure: Secure) -> Self {
+        let vol = secure.cluster.volume();
+        secure.ok(ADMIN, &format!("sh volume create {vol} --user {OWNER}"));
         secure.ok(
             OWNER,
-            &format!("sh volume addacl -a user:{OTHER}:r,user:{MEMBER}:r vol"),
+            &format!("sh volume addacl -a user:{OTHER}:r,user:{MEMBER}:r {vol}"),
         );
-        secure.ok(OWNER, "sh bucket create vol/tree");
-        secure.ok(OWNER, "sh bucket create vol/flat --layout OBJECT_STORE");
+        secure.ok(OWNER, &format!("sh bucket create {vol}/tree"));
+        secure.ok(
+            OWNER,
+            &format!("sh bucket create {vol}/flat --layout OBJECT_STORE"),
+        );
         let mount = secure.checked_mount();
         let checked = Self { mount, secure };
         let fill = "umask 027 && for b in tree flat; do mkdir $b/dir && echo secret >$b/dir/key || exit; done";
@@ -51,8 +55,11 @@ impl Checked {
         let account = User::from_name(user).unwrap().unwrap();
         let mut command = Command::new("sh");
         command.arg("-c").arg(format!(
-            "cd {}/vol && {script}",
-            self.mount.path().display()
+            "cd {} && {script}",
+            self.mount
+                .path()
+                .join(self.secure.cluster.volume())
+                .display()
         ));
         command
             .current_dir("/")
@@ -86,7 +93,7 @@ impl Checked {
 
 #[test]
 fn each_refusal_on_a_shared_mount_is_audited_although_the_owner_has_filled_its_caches() {
-    let checked = Checked::start();
+    let checked = Checked::new(Secure::start());
     assert!(checked.may(OWNER, "ls -lR . && cat */dir/key && test -w tree/dir/key"));
     checked.secure.ok(OWNER, "sh snapshot create vol/tree old");
     assert!(checked.may(OWNER, "grep secret tree/.snapshot/old/dir/key"));
@@ -155,7 +162,7 @@ fn each_refusal_on_a_shared_mount_is_audited_although_the_owner_has_filled_its_c
 
 #[test]
 fn buffered_changes_are_audited_and_bind_the_next_call_of_another_user() {
-    let checked = Checked::start();
+    let checked = Checked::new(Secure::start());
     let (secure, mut round) = (&checked.secure, 0);
     let commands = || {
         let verbs = ["Create", "Commit", "SetAttr", "Unlink", "Batch"];
@@ -212,8 +219,9 @@ fn buffered_changes_are_audited_and_bind_the_next_call_of_another_user() {
 
 #[test]
 fn a_reader_cannot_change_an_object_that_another_user_is_uploading() {
-    let checked = Checked::start();
-    let path = checked.mount.path().join("vol/flat/dir/key");
+    let checked = Checked::new(Secure::shared());
+    let vol = checked.secure.cluster.volume();
+    let path = checked.mount.path().join(format!("{vol}/flat/dir/key"));
     let mut upload = fs::OpenOptions::new().append(true).open(&path).unwrap();
     for _ in 0..2 {
         for script in [
@@ -227,7 +235,9 @@ fn a_reader_cannot_change_an_object_that_another_user_is_uploading() {
     }
     drop(upload);
     assert_eq!(
-        checked.secure.ok(OWNER, "sh key cat vol/flat/dir/key"),
+        checked
+            .secure
+            .ok(OWNER, &format!("sh key cat {vol}/flat/dir/key")),
         "secret\nmore\nmore\n"
     );
     assert!(checked.may(OWNER, "cd flat/.snapshot"));
@@ -235,30 +245,34 @@ fn a_reader_cannot_change_an_object_that_another_user_is_uploading() {
 
 #[test]
 fn policies_and_prefix_acls_hold_on_a_shared_mount() {
-    let checked = Checked::start();
+    let checked = Checked::new(Secure::shared());
     let secure = &checked.secure;
+    let vol = secure.cluster.volume();
     assert!(checked.may(MEMBER, "cat tree/dir/key"));
     let deny = format!(
         r#"{{"Statement": [{{"Sid": "Closed", "Effect": "Deny", "Principal": {{"AWS": "{MEMBER}"}},
             "Action": "s3:GetObject", "Resource": "arn:aws:s3:::tree/dir/*"}}]}}"#
     );
     fs::write(secure.cluster.scratch().join("policy"), deny).unwrap();
-    secure.ok(OWNER, "s3 setpolicy vol/tree policy");
+    secure.ok(OWNER, &format!("s3 setpolicy {vol}/tree policy"));
     checked.refused(MEMBER, "cat tree/dir/key");
     secure.await_audit(&[MEMBER, "statement Closed of the bucket policy denies it"]);
 
     checked.refused(MEMBER, "echo mine >tree/dir/new");
     secure.ok(
         OWNER,
-        &format!("sh prefix addacl -a user:{MEMBER}:c vol/tree/dir/"),
+        &format!("sh prefix addacl -a user:{MEMBER}:c {vol}/tree/dir/"),
     );
     assert!(checked.may(MEMBER, "echo mine >tree/dir/new"));
-    assert_eq!(secure.ok(OWNER, "sh key cat vol/tree/dir/new"), "mine\n");
+    assert_eq!(
+        secure.ok(OWNER, &format!("sh key cat {vol}/tree/dir/new")),
+        "mine\n"
+    );
 }
 
 #[test]
 fn a_mount_does_not_leave_the_check_to_an_om_that_makes_none() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::shared();
     let dir = tempfile::tempdir().unwrap();
     let output = cluster.ozone(&[
         "mount",

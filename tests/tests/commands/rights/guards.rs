@@ -19,9 +19,9 @@ fn set_policy(admin: &S3, bucket: &str) {
 
 #[test]
 fn a_new_policy_binds_a_mount_that_has_cached_the_files() {
-    let secure = shared_buckets();
+    let (secure, [tree, flat]) = shared_buckets();
     let admin = secure.s3(ADMIN);
-    for bucket in ["tree", "flat"] {
+    for bucket in [&tree, &flat] {
         let may = |user, script| {
             secure.may_in_mount(user, &format!("cd s3v/{bucket} && umask 0 && {script}"))
         };
@@ -69,23 +69,24 @@ fn a_new_policy_binds_a_mount_that_has_cached_the_files() {
 
 #[test]
 fn work_beside_a_denied_prefix_needs_no_checks_by_the_om() {
-    let secure = shared_buckets();
+    let (secure, [tree, flat]) = shared_buckets();
     let admin = secure.s3(ADMIN);
-    for bucket in ["tree", "flat"] {
+    let before = secure.cluster.om_requests("CheckAccess");
+    for bucket in [&tree, &flat] {
         set_policy(&admin, bucket);
         let work =
             "mkdir -p a/b && for n in $(seq 200); do echo x >a/b/$n; done && cat a/b/* && rm -r a";
         assert!(secure.may_in_mount(OTHER, &format!("cd s3v/{bucket} && {work}")));
     }
-    let checks = secure.cluster.om_requests("CheckAccess");
+    let checks = secure.cluster.om_requests("CheckAccess") - before;
     assert!((1..100).contains(&checks), "{checks}");
 }
 
 #[test]
 fn a_denial_of_one_action_refuses_only_its_calls() {
-    let secure = shared_buckets();
+    let (secure, [tree, flat]) = shared_buckets();
     let admin = secure.s3(ADMIN);
-    for bucket in ["tree", "flat"] {
+    for bucket in [&tree, &flat] {
         let deny = |action: &str, dir: &str| json!({"Effect": "Deny", "Principal": {"AWS": OTHER}, "Action": action, "Resource": format!("arn:aws:s3:::{bucket}/{dir}/*")});
         let policy = json!({"Statement": [deny("s3:PutObjectAcl", "kept"), deny("s3:DeleteObject", "kept"), deny("s3:PutObject", "closed")]});
         assert!(
@@ -109,13 +110,13 @@ fn a_denial_of_one_action_refuses_only_its_calls() {
             assert!(!may(script), "{bucket}: {script}");
         }
     }
-    assert!(!secure.may_in_mount(OTHER, "mkdir s3v/flat/closed"));
+    assert!(!secure.may_in_mount(OTHER, &format!("mkdir s3v/{flat}/closed")));
 }
 
 #[test]
 fn an_acl_with_an_empty_mask_excludes_its_users_on_a_mount() {
-    let secure = shared_buckets();
-    let may = |user, script: &str| secure.may_in_mount(user, &format!("cd s3v/tree && {script}"));
+    let (secure, [tree, _]) = shared_buckets();
+    let may = |user, script: &str| secure.may_in_mount(user, &format!("cd s3v/{tree} && {script}"));
     assert!(may(
         ADMIN,
         &format!(
@@ -136,9 +137,9 @@ fn an_acl_with_an_empty_mask_excludes_its_users_on_a_mount() {
 
 #[test]
 fn the_owner_of_a_directory_cannot_move_the_private_file_of_another_user_under_a_grant() {
-    let secure = shared_buckets();
+    let (secure, [tree, flat]) = shared_buckets();
     let admin = secure.s3(ADMIN);
-    for bucket in ["tree", "flat"] {
+    for bucket in [&tree, &flat] {
         set_policy(&admin, bucket);
         let may = |user, script| {
             secure.may_in_mount(user, &format!("cd s3v/{bucket} && umask 0 && {script}"))
@@ -147,7 +148,10 @@ fn the_owner_of_a_directory_cannot_move_the_private_file_of_another_user_under_a
         assert!(may(OWNER, "umask 77 && echo x >team/inner/diary"));
         let rename = "perl -e 'rename(q(team), q(home/team)) or die $!'";
         assert!(!may(OTHER, rename), "{bucket}");
-        assert!(bucket == "flat" || !secure.may(OTHER, "sh key rename s3v/tree team home/team"));
+        assert!(
+            *bucket == flat
+                || !secure.may(OTHER, &format!("sh key rename s3v/{tree} team home/team"))
+        );
         assert!(
             may(OWNER, "chmod 666 team/inner/diary") && may(OTHER, rename),
             "{bucket}"

@@ -7,8 +7,8 @@ use super::*;
 
 #[test]
 fn a_member_sees_the_removal_of_a_shared_directory_and_a_stranger_does_not() {
-    let secure = shared_buckets();
-    for bucket in ["tree", "flat"] {
+    let (secure, [tree, flat]) = shared_buckets();
+    for bucket in [&tree, &flat] {
         let dir = format!("s3v/{bucket}/team");
         let script = format!("mkdir -m 770 {dir} && echo text >{dir}/plan");
         assert!(secure.may_in_mount(OWNER, &script));

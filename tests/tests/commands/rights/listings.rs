@@ -10,20 +10,38 @@ const CUSTOMER_KEY: &str = "x-amz-server-side-encryption-customer-algorithm: AES
     |x-amz-server-side-encryption-customer-key: a2tra2tra2tra2tra2tra2tra2tra2tra2tra2tra2s=\
     |x-amz-server-side-encryption-customer-key-md5: mT2HRsMGJ5IX5C+0rreZ8Q==";
 
-/// The buckets `tree` and `flat` of root are open to all users.
-pub(super) fn shared_buckets() -> Secure {
+/// Creates the buckets `tree` and `flat` of root, which are open to all users. Returns their unique names.
+fn create_buckets(secure: &Secure) -> [String; 2] {
+    let [tree, flat] = ["tree", "flat"].map(|it| secure.cluster.unique(it));
+    secure.cluster.bucket("s3v", &tree);
+    secure.ok(
+        ADMIN,
+        &format!("sh bucket create s3v/{flat} --layout OBJECT_STORE"),
+    );
+    assert!(secure.may_in_mount(ADMIN, &format!("chmod 1777 s3v/{tree} s3v/{flat}")));
+    [tree, flat]
+}
+
+/// Borrows a cluster, and returns it with the names of [two new buckets](create_buckets).
+pub(super) fn shared_buckets() -> (Secure, [String; 2]) {
+    let secure = Secure::shared_with(ClusterOptions::single_replica(), Login::Name);
+    let buckets = create_buckets(&secure);
+    (secure, buckets)
+}
+
+/// Starts a cluster with [`tree` and `flat`](create_buckets), for a test that changes more than its buckets.
+pub(super) fn own_buckets() -> Secure {
     let secure = Secure::start_with(ClusterOptions::single_replica(), Login::Name);
-    secure.cluster.bucket("s3v", "tree");
-    secure.ok(ADMIN, "sh bucket create s3v/flat --layout OBJECT_STORE");
-    assert!(secure.may_in_mount(ADMIN, "chmod 1777 s3v s3v/*"));
+    create_buckets(&secure);
+    assert!(secure.may_in_mount(ADMIN, "chmod 1777 s3v"));
     secure
 }
 
 #[test]
 fn uploads_in_a_private_directory_are_listed_only_for_its_users() {
-    let secure = shared_buckets();
+    let (secure, [tree, flat]) = shared_buckets();
     let (owner, other) = (secure.s3(OWNER), secure.s3(OTHER));
-    for bucket in ["tree", "flat"] {
+    for bucket in [&tree, &flat] {
         assert!(secure.may_in_mount(
             OWNER,
             &format!("cd s3v/{bucket} && mkdir -m 711 own && mkdir -m 755 own/open")
@@ -46,11 +64,11 @@ fn uploads_in_a_private_directory_are_listed_only_for_its_users() {
 
 #[test]
 fn the_etag_under_a_named_or_a_customers_key_is_no_digest_but_serves_in_conditions() {
-    let secure = shared_buckets();
+    let (secure, [tree, flat]) = shared_buckets();
     let (owner, other) = (secure.s3(OWNER), secure.s3(OTHER));
     for (bucket, keys, read_keys) in [
-        ("tree", CUSTOMER_KEY, CUSTOMER_KEY),
-        ("flat", "x-amz-server-side-encryption: aws:kms", ""),
+        (&tree, CUSTOMER_KEY, CUSTOMER_KEY),
+        (&flat, "x-amz-server-side-encryption: aws:kms", ""),
     ] {
         let put =
             |condition: &str| owner.signed(&format!("PUT /{bucket}/pin|{keys}|{condition}|4711"));
@@ -92,6 +110,8 @@ fn the_etag_under_a_named_or_a_customers_key_is_no_digest_but_serves_in_conditio
         assert_eq!(completed.element("ETag"), listed.element("ETag"));
         assert!(listed.element("ETag").contains("-1"), "{listed:?}");
     }
-    let plain = owner.signed("PUT /flat/pin|x-amz-server-side-encryption: AES256|4711");
+    let plain = owner.signed(&format!(
+        "PUT /{flat}/pin|x-amz-server-side-encryption: AES256|4711"
+    ));
     assert!(plain.header("etag").unwrap().contains(DIGEST));
 }

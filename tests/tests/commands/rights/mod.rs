@@ -23,6 +23,7 @@ mod user_database;
 mod user_mount;
 mod users;
 
+use std::collections::HashMap;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
@@ -53,7 +54,8 @@ enum Login {
 
 struct Secure {
     cluster: Cluster,
-    audit: tempfile::TempDir,
+    /// The bytes that earlier tests have left in each audit log.
+    audit_start: HashMap<PathBuf, usize>,
     login: Login,
 }
 
@@ -62,24 +64,45 @@ impl Secure {
         Self::start_with(ClusterOptions::with_fso_buckets(), Login::Certificate)
     }
 
-    fn start_with(mut options: ClusterOptions, login: Login) -> Self {
-        let audit = tempfile::tempdir().unwrap();
-        options
-            .sets
-            .push("ozone.om.snapshot.rename.allowed=true".into());
-        options.sets.push(match login {
-            Login::Name => "ozone.acl.enabled=true".into(),
-            _ => "ozone.security.enabled=true".into(),
-        });
-        options
-            .sets
-            .push(format!("ozone.audit.dir={}", audit.path().display()));
-        let cluster = Cluster::start(options);
+    fn start_with(options: ClusterOptions, login: Login) -> Self {
+        Self::new(Cluster::start, options, login)
+    }
+
+    /// Like `start`, on a shared cluster. The test must leave the groups, policies and state of the accounts alone.
+    fn shared() -> Self {
+        Self::shared_with(ClusterOptions::with_fso_buckets(), Login::Certificate)
+    }
+
+    fn shared_with(options: ClusterOptions, login: Login) -> Self {
+        let mut secure = Self::new(Cluster::shared_with, options, login);
+        // The OM writes its log in the background but in order, so the lines of earlier tests precede this mark.
+        let mark = secure.cluster.unique("mark");
+        let site = secure.cluster.site_file().display().to_string();
+        secure
+            .cluster
+            .ozone(&["--conf", &site, "sh", "volume", "info", &mark]);
+        secure.await_audit(&[&mark]);
+        secure.audit_start = secure
+            .audit_files()
+            .map(|(path, bytes)| (path, bytes.len()))
+            .collect();
+        secure
+    }
+
+    fn new(cluster: fn(ClusterOptions) -> Cluster, options: ClusterOptions, login: Login) -> Self {
+        let options = options
+            .with("ozone.om.snapshot.rename.allowed=true")
+            .with(match login {
+                Login::Name => "ozone.acl.enabled=true",
+                _ => "ozone.security.enabled=true",
+            })
+            .with("ozone.audit.dir={dir}/audit");
+        let cluster = cluster(options);
         fs::set_permissions(cluster.scratch(), Permissions::from_mode(0o755)).unwrap();
         fs::write(cluster.scratch().join("input"), "new").unwrap();
         Self {
             cluster,
-            audit,
+            audit_start: HashMap::new(),
             login,
         }
     }
@@ -148,7 +171,8 @@ impl Secure {
             self.cluster.om_address(),
             dir.path().display()
         );
-        SecondMount::spawn(self.command(user, &line), dir)
+        self.cluster
+            .adopt(SecondMount::spawn(self.command(user, &line), dir))
     }
 
     fn s3(&self, user: &str) -> S3 {
@@ -159,10 +183,22 @@ impl Secure {
         }
     }
 
+    fn audit_dir(&self) -> PathBuf {
+        self.cluster.dir().join("audit")
+    }
+
+    fn audit_files(&self) -> impl Iterator<Item = (PathBuf, Vec<u8>)> {
+        let files = fs::read_dir(self.audit_dir()).unwrap().flatten();
+        files.map(|file| (file.path(), fs::read(file.path()).unwrap()))
+    }
+
+    /// Returns the lines that this test has added to the audit logs.
     fn audit_log(&self) -> String {
-        let files = fs::read_dir(self.audit.path()).unwrap().flatten();
-        files
-            .map(|file| fs::read_to_string(file.path()).unwrap())
+        self.audit_files()
+            .map(|(path, mut bytes)| {
+                let start = self.audit_start.get(&path).copied().unwrap_or(0);
+                String::from_utf8(bytes.split_off(start)).unwrap()
+            })
             .collect()
     }
 
@@ -258,12 +294,13 @@ fn allowed(output: &Output, what: &str) -> bool {
 
 #[test]
 fn a_mount_with_the_login_of_a_user_buffers_no_privileged_change_of_root() {
-    let secure = Secure::start();
-    let bucket = secure.cluster.bucket("vol", "bucket");
+    let secure = Secure::shared();
+    let vol = secure.cluster.volume();
+    let bucket = secure.cluster.bucket(&vol, "bucket");
     std::os::unix::fs::chown(&bucket, Some(account(OWNER).uid.as_raw()), None).unwrap();
     fs::write(bucket.join("foreign"), "").unwrap();
     let mount = secure.mount(OWNER);
-    let dir = mount.path().join("vol/bucket");
+    let dir = mount.path().join(format!("{vol}/bucket"));
     for action in [
         "chown lp .",
         "chgrp lp foreign",

@@ -1,5 +1,6 @@
 //! The certificate of a mount host, and its limits.
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ozone_tests::cluster::SecondMount;
@@ -13,30 +14,35 @@ const WORK: &str = "mkdir d && seq 300000 >d/a && echo x >>d/a && cp d/a d/b && 
     && flock d/c cmp d/a d/c && truncate -s 5 d/c && mv d e && ls -l e && df . && rm -r e";
 
 /// Creates the buckets `tree` and `flat` of `owner`, each with two files of root, and mounts them with the role `mount`.
-fn start(owner: &str, limits: &str) -> (Secure, SecondMount) {
-    let secure = Secure::start();
+/// Also returns the path of their volume in that mount.
+fn start(owner: &str, limits: &str) -> (Secure, SecondMount, PathBuf) {
+    let secure = Secure::shared();
+    let vol = secure.cluster.volume();
     secure.execute(
         ADMIN,
         [
-            "volume create vol".to_owned(),
-            format!("bucket create vol/tree --user {owner}"),
-            format!("bucket create vol/flat --user {owner} --layout OBJECT_STORE"),
+            format!("volume create {vol}"),
+            format!("bucket create {vol}/tree --user {owner}"),
+            format!("bucket create {vol}/flat --user {owner} --layout OBJECT_STORE"),
         ],
     );
-    let fill = "chmod 755 vol && for b in vol/*; do chmod 1777 $b; seq 99999 | tee $b/public >$b/private; chmod 640 $b/private; done";
-    assert!(secure.may_in_mount(ADMIN, fill));
+    let fill = format!(
+        "chmod 755 {vol} && for b in {vol}/*; do chmod 1777 $b; seq 99999 | tee $b/public >$b/private; chmod 640 $b/private; done"
+    );
+    assert!(secure.may_in_mount(ADMIN, &fill));
     secure.ok(
         ADMIN,
         format!("admin cert mount {HOST}.pem {limits}").trim_end(),
     );
     let mount = secure.mount(HOST);
-    (secure, mount)
+    let volume = mount.path().join(vol);
+    (secure, mount, volume)
 }
 
 #[track_caller]
-fn assert_in_both(mount: &SecondMount, user: &str, script: &str, is_allowed: bool) {
-    for bucket in ["vol/tree", "vol/flat"] {
-        let output = script_as(user, &mount.path().join(bucket), script)
+fn assert_in_both(volume: &Path, user: &str, script: &str, is_allowed: bool) {
+    for bucket in ["tree", "flat"] {
+        let output = script_as(user, &volume.join(bucket), script)
             .output()
             .unwrap();
         assert_eq!(
@@ -49,39 +55,40 @@ fn assert_in_both(mount: &SecondMount, user: &str, script: &str, is_allowed: boo
 
 #[test]
 fn a_mount_host_serves_files_and_snapshots_but_lifts_no_protection() {
-    let (secure, mount) = start(OWNER, "");
-    assert_in_both(&mount, OWNER, WORK, true);
+    let (secure, _mount, volume) = start(OWNER, "");
+    assert_in_both(&volume, OWNER, WORK, true);
     assert_in_both(
-        &mount,
+        &volume,
         OWNER,
         "mkdir .snapshot/first && ls .snapshot && cmp public .snapshot/first/public",
         true,
     );
     assert_in_both(
-        &mount,
+        &volume,
         OTHER,
         "mkdir .snapshot/second || rmdir .snapshot/first",
         false,
     );
-    assert_in_both(&mount, OWNER, "rmdir .snapshot/first", true);
+    assert_in_both(&volume, OWNER, "rmdir .snapshot/first", true);
     assert!(!secure.audit_log().contains("the role mount"));
 
+    let vol = secure.cluster.volume();
     let locks = [
-        "bucket create vol/safe --object-lock --layout fso",
-        "bucket set-object-lock vol/safe --mode governance --days 30",
-        "key put vol/safe/base input",
+        format!("bucket create {vol}/safe --object-lock --layout fso"),
+        format!("bucket set-object-lock {vol}/safe --mode governance --days 30"),
+        format!("key put {vol}/safe/base input"),
     ];
-    secure.execute(ADMIN, locks.map(str::to_owned));
+    secure.execute(ADMIN, locks);
     for line in [
-        "sh key lock vol/safe/base --legal-hold off",
-        "sh key delete vol/safe/base --bypass-governance",
-        "sh bucket set-object-lock vol/safe --mode governance --days 1",
-        "sh bucket addacl -a world::a vol/safe",
-        "s3 deletepolicy safe",
+        format!("sh key lock {vol}/safe/base --legal-hold off"),
+        format!("sh key delete {vol}/safe/base --bypass-governance"),
+        format!("sh bucket set-object-lock {vol}/safe --mode governance --days 1"),
+        format!("sh bucket addacl -a world::a {vol}/safe"),
+        "s3 deletepolicy safe".to_owned(),
     ] {
-        assert!(!secure.may(HOST, line), "{line}");
+        assert!(!secure.may(HOST, &line), "{line}");
     }
-    secure.ok(HOST, "sh key info vol/safe/base");
+    secure.ok(HOST, &format!("sh key info {vol}/safe/base"));
 }
 
 /// For `ozone fs`, all of `/tmp` is one volume, as a mount point such as `/data` is for all commands.
@@ -130,16 +137,16 @@ fn a_mount_host_can_use_paths_unless_its_mount_point_names_a_volume() {
 
 #[test]
 fn a_read_only_host_changes_nothing_even_after_a_remount() {
-    let (secure, mount) = start(OWNER, "--read-only");
+    let (secure, _mount, volume) = start(OWNER, "--read-only");
     assert_in_both(
-        &mount,
+        &volume,
         ADMIN,
         "ls -l && df . && flock -s public cmp public private && test ! -w public",
         true,
     );
     assert!(!secure.audit_log().contains("PERMISSION_DENIED"));
     assert_in_both(
-        &mount,
+        &volume,
         ADMIN,
         "mount -i -o remount,rw $(realpath ../..)",
         true,
@@ -152,21 +159,21 @@ fn a_read_only_host_changes_nothing_even_after_a_remount() {
         "mv public new",
         "mkdir .snapshot/new",
     ] {
-        assert_in_both(&mount, ADMIN, script, false);
+        assert_in_both(&volume, ADMIN, script, false);
     }
 }
 
 #[test]
 fn a_host_that_squashes_root_has_only_the_rights_of_ordinary_users() {
-    let (secure, mount) = start(ADMIN, "--squash-root");
+    let (secure, _mount, volume) = start(ADMIN, "--squash-root");
     assert_in_both(
-        &mount,
+        &volume,
         OTHER,
         &format!("umask 077 && {WORK} && seq 99999 >own && cmp own public"),
         true,
     );
     assert_in_both(
-        &mount,
+        &volume,
         ADMIN,
         "cp public new && chmod 4755 new && test $(stat -c %U%a new) = nobody755",
         true,
@@ -179,8 +186,9 @@ fn a_host_that_squashes_root_has_only_the_rights_of_ordinary_users() {
         "chown root new",
         "mkdir .snapshot/new",
     ] {
-        assert_in_both(&mount, ADMIN, script, false);
+        assert_in_both(&volume, ADMIN, script, false);
     }
 
-    assert!(!secure.may(HOST, "sh key info vol/tree/private"));
+    let vol = secure.cluster.volume();
+    assert!(!secure.may(HOST, &format!("sh key info {vol}/tree/private")));
 }

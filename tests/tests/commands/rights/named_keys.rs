@@ -1,6 +1,6 @@
 //! The right to choose a named encryption key.
 
-use super::listings::shared_buckets;
+use super::listings::own_buckets;
 use super::{ADMIN, OTHER, OWNER, Signed};
 
 const KEY: &str =
@@ -8,7 +8,7 @@ const KEY: &str =
 
 #[test]
 fn only_the_users_of_a_key_choose_it_for_an_object_or_a_bucket() {
-    let secure = shared_buckets();
+    let secure = own_buckets();
     let (owner, other) = (secure.s3(OWNER), secure.s3(OTHER));
     secure.ok(ADMIN, "admin encryption create team");
     secure.ok(ADMIN, "admin encryption grant team @nogroup");

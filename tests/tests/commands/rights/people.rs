@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::listings::shared_buckets;
+use super::listings::{own_buckets, shared_buckets};
 use super::*;
 
 impl Secure {
@@ -125,7 +125,7 @@ fn a_group_shares_a_bucket_until_a_member_leaves() {
 
 #[test]
 fn a_named_deny_binds_an_owner_and_follows_no_rename() {
-    let secure = shared_buckets();
+    let secure = own_buckets();
     let owner = secure.s3(OWNER);
     assert!(secure.may_in_mount(
         OWNER,
@@ -164,27 +164,26 @@ fn a_named_deny_binds_an_owner_and_follows_no_rename() {
 
 #[test]
 fn a_key_shows_its_details_and_ends_at_once() {
-    let secure = shared_buckets();
-    secure.write_policy("narrow", "Allow", "s3:*Object", "flat/app/*");
+    let (secure, [_, flat]) = shared_buckets();
+    let [ann, id] = ["ann", "AKIAOLD"].map(|it| secure.cluster.unique(it));
+    secure.write_policy("narrow", "Allow", "s3:*Object", &format!("{flat}/app/*"));
     fs::write(secure.cluster.scratch().join("secret"), "an-old-secret\n").unwrap();
-    let options =
-        "-u ann --id AKIAOLD --secret-file secret --name backup --valid 90d --policy narrow";
-    let key = secure.further_key(ADMIN, options);
-    assert_eq!((&*key.id, &*key.secret), ("AKIAOLD", "an-old-secret"));
+    let options = format!(
+        "-u {ann} --id {id} --secret-file secret --name backup --valid 90d --policy narrow"
+    );
+    let key = secure.further_key(ADMIN, &options);
+    assert_eq!((&*key.id, &*key.secret), (&*id, "an-old-secret"));
     assert!(
         secure
-            .refusal(ADMIN, "s3 createkey -u bo --id AKIAOLD")
+            .refusal(ADMIN, &format!("s3 createkey -u bo --id {id}"))
             .contains("already exists")
     );
     assert!(!secure.may("bo", "s3 createkey --id cy"));
     for line in ["s3 revokesecret -y", "s3 setsecret -s another-secret"] {
-        assert!(
-            secure.refusal("AKIAOLD", line).contains("is a key"),
-            "{line}"
-        );
+        assert!(secure.refusal(&id, line).contains("is a key"), "{line}");
     }
-    assert_eq!(key.signed("PUT /flat/app/a|x").status, 200);
-    let listed: Value = serde_json::from_str(&secure.ok("ann", "s3 listkeys --json")).unwrap();
+    assert_eq!(key.signed(&format!("PUT /{flat}/app/a|x")).status, 200);
+    let listed: Value = serde_json::from_str(&secure.ok(&ann, "s3 listkeys --json")).unwrap();
     let shown = &listed[0];
     assert_eq!(
         [&shown["name"], &shown["creator"]],
@@ -198,11 +197,11 @@ fn a_key_shows_its_details_and_ends_at_once() {
         "{listed}"
     );
     // The gateway has just cached the key.
-    assert_eq!(key.signed("GET /flat/app/a").status, 200);
-    secure.ok("ann", "s3 deletekey AKIAOLD");
-    assert_eq!(key.signed("GET /flat/app/a").status, 403);
+    assert_eq!(key.signed(&format!("GET /{flat}/app/a")).status, 200);
+    secure.ok(&ann, &format!("s3 deletekey {id}"));
+    assert_eq!(key.signed(&format!("GET /{flat}/app/a")).status, 403);
 
-    let brief = secure.further_key("ann", "--name brief --valid 1s");
+    let brief = secure.further_key(&ann, "--name brief --valid 1s");
     wait_for(Duration::from_secs(60), || {
         (brief.signed("GET /").status != 200)
             .then_some(())
@@ -242,7 +241,7 @@ fn a_removed_user_loses_its_keys_and_those_that_it_has_made_for_others() {
 
 #[test]
 fn an_attachment_that_would_lock_a_group_out_is_refused() {
-    let secure = shared_buckets();
+    let secure = own_buckets();
     secure.ok(ADMIN, &format!("group add team {OWNER}"));
     secure.write_policy(
         "long",
@@ -263,20 +262,29 @@ fn an_attachment_that_would_lock_a_group_out_is_refused() {
 
 #[test]
 fn a_new_role_does_not_take_the_name_of_a_user_without_a_record() {
-    let secure = Secure::start_with(ClusterOptions::single_replica(), Login::Name);
+    let secure = Secure::shared_with(ClusterOptions::single_replica(), Login::Name);
+    let [home, carol, dave, erin] =
+        ["home", "carol", "dave", "erin"].map(|it| secure.cluster.unique(it));
     for line in [
-        "sh volume create home",
-        "sh bucket create home/owned --user carol",
-        "sh bucket addacl home/owned --acl user:dave:r",
-        "role add erin",
+        format!("sh volume create {home}"),
+        format!("sh bucket create {home}/owned --user {carol}"),
+        format!("sh bucket addacl {home}/owned --acl user:{dave}:r"),
+        format!("role add {erin}"),
     ] {
-        secure.ok(ADMIN, line);
+        secure.ok(ADMIN, &line);
     }
-    for name in ["carol", "dave"] {
+    for name in [&carol, &dave] {
         let refusal = secure.refusal(ADMIN, &format!("role add {name}"));
-        assert!(refusal.contains("rights in /home/owned"), "{refusal}");
+        assert!(
+            refusal.contains(&format!("rights in /{home}/owned")),
+            "{refusal}"
+        );
     }
-    for command in ["user add --bucket home", "role add", "group add"] {
+    for command in [
+        &format!("user add --bucket {home}"),
+        "role add",
+        "group add",
+    ] {
         for name in ["4321", "(anonymous)"] {
             let refusal = secure.refusal(ADMIN, &format!("{command} {name}"));
             assert!(refusal.contains("because it stands for"), "{refusal}");
@@ -288,31 +296,36 @@ fn a_new_role_does_not_take_the_name_of_a_user_without_a_record() {
 
 #[test]
 fn no_change_makes_the_policies_of_a_user_too_large() {
-    let secure = Secure::start_with(ClusterOptions::single_replica(), Login::Name);
-    let ann = secure.s3("ann");
-    let resources = (0..100).map(|n| format!("arn:aws:s3:::shared/{n:0>170}"));
+    let secure = Secure::shared_with(ClusterOptions::single_replica(), Login::Name);
+    let [ann, team, shared, policy] =
+        ["ann", "team", "shared", "policy"].map(|it| secure.cluster.unique(it));
+    let s3 = secure.s3(&ann);
+    let resources = (0..100).map(|n| format!("arn:aws:s3:::{shared}/{n:0>170}"));
     let statement =
         json!({"Effect": "Allow", "Action": "s3:GetObject", "Resource": Vec::from_iter(resources)});
     let document = json!({ "Statement": statement }).to_string();
     fs::write(secure.cluster.scratch().join("large"), document).unwrap();
-    secure.write_policy("small", "Allow", "s3:GetObject", "shared/*");
-    secure.ok(ADMIN, "group add team ann --bucket shared");
+    secure.write_policy("small", "Allow", "s3:GetObject", &format!("{shared}/*"));
+    secure.ok(ADMIN, &format!("group add {team} {ann} --bucket {shared}"));
     for n in 0..5 {
         let file = if n < 4 { "large" } else { "small" };
-        secure.ok(ADMIN, &format!("policy set p{n} {file}"));
+        secure.ok(ADMIN, &format!("policy set {policy}-{n} {file}"));
         if n != 3 {
-            secure.ok(ADMIN, &format!("policy attach p{n} --user ann"));
+            secure.ok(ADMIN, &format!("policy attach {policy}-{n} --user {ann}"));
         }
     }
     for line in [
-        "policy attach p3 --user ann",
-        "policy attach p3 --group team",
-        "policy set p4 large",
+        format!("policy attach {policy}-3 --user {ann}"),
+        format!("policy attach {policy}-3 --group {team}"),
+        format!("policy set {policy}-4 large"),
     ] {
-        let refusal = secure.refusal(ADMIN, line);
-        assert!(refusal.contains("user ann would take over"), "{refusal}");
+        let refusal = secure.refusal(ADMIN, &line);
+        assert!(
+            refusal.contains(&format!("user {ann} would take over")),
+            "{refusal}"
+        );
     }
-    assert_eq!(ann.signed("PUT /shared/plan|text").status, 200);
+    assert_eq!(s3.signed(&format!("PUT /{shared}/plan|text")).status, 200);
 }
 
 #[test]

@@ -68,63 +68,89 @@ fn a_policy_opens_no_trash_and_its_denials_follow_the_keys() {
 
 #[test]
 fn a_trash_serves_only_its_user_whatever_its_mode_and_prefix_grant() {
-    let secure = Secure::start();
-    secure.ok(ADMIN, "sh volume create vol");
-    secure.ok(ADMIN, "sh volume addacl -a world::r vol");
-    secure.ok(ADMIN, "sh bucket create --layout fso vol/bucket");
-    secure.ok(ADMIN, "sh bucket addacl -a world::rwl vol/bucket");
-    secure.ok(ADMIN, "sh prefix addacl -a world::a vol/bucket/.Trash/");
-    let trash = format!("vol/bucket/.Trash/{OWNER}");
+    let secure = Secure::shared();
+    let vol = secure.cluster.volume();
+    secure.ok(ADMIN, &format!("sh volume create {vol}"));
+    secure.ok(ADMIN, &format!("sh volume addacl -a world::r {vol}"));
+    secure.ok(
+        ADMIN,
+        &format!("sh bucket create --layout fso {vol}/bucket"),
+    );
+    secure.ok(
+        ADMIN,
+        &format!("sh bucket addacl -a world::rwl {vol}/bucket"),
+    );
+    secure.ok(
+        ADMIN,
+        &format!("sh prefix addacl -a world::a {vol}/bucket/.Trash/"),
+    );
+    let trash = format!("{vol}/bucket/.Trash/{OWNER}");
     assert!(!secure.may(OTHER, &format!("sh key put {trash}/bait input")));
-    assert!(secure.may_in_mount(OTHER, "mkdir -m 1777 vol/bucket/.Trash"));
+    assert!(secure.may_in_mount(OTHER, &format!("mkdir -m 1777 {vol}/bucket/.Trash")));
     let prepare =
-        format!("mkdir -m 755 {trash}; cd vol/bucket; mkdir -m 700 own; echo x >own/file");
+        format!("mkdir -m 755 {trash}; cd {vol}/bucket; mkdir -m 700 own; echo x >own/file");
     assert!(secure.may_in_mount(OWNER, &prepare));
-    secure.ok(OWNER, &format!("{FS} -rm /vol/bucket/own/file"));
+    secure.ok(OWNER, &format!("{FS} -rm /{vol}/bucket/own/file"));
     let file = format!("{trash}/Current/own/file");
     assert!(!secure.may_in_mount(OTHER, &format!("cat {file}")));
     secure.ok(OWNER, &format!("fs -chmod -R 777 /{trash}"));
     assert!(!secure.may(OTHER, &format!("sh key cat {file}")));
-    assert!(!secure.may(OTHER, "fs -mv /vol/bucket/.Trash /vol/bucket/open"));
+    assert!(!secure.may(
+        OTHER,
+        &format!("fs -mv /{vol}/bucket/.Trash /{vol}/bucket/open")
+    ));
     assert!(
         !secure
-            .ok(OTHER, "sh key list vol/bucket")
+            .ok(OTHER, &format!("sh key list {vol}/bucket"))
             .contains("own/file")
     );
     assert!(
         secure
-            .ok(OWNER, "sh key list vol/bucket")
+            .ok(OWNER, &format!("sh key list {vol}/bucket"))
             .contains("own/file")
     );
-    secure.ok(OWNER, &format!("fs -mv /{file} /vol/bucket/own"));
+    secure.ok(OWNER, &format!("fs -mv /{file} /{vol}/bucket/own"));
     secure.ok(OWNER, &format!("fs -rm -r /{trash}/Current"));
-    let restored = secure.cluster.mountpoint().join("vol/bucket/own/file");
+    let restored = secure
+        .cluster
+        .mountpoint()
+        .join(format!("{vol}/bucket/own/file"));
     assert_eq!(fs::read(restored).unwrap(), b"x\n");
 }
 
 #[test]
 fn a_checkpoint_with_a_denied_key_stays_in_its_trash() {
-    let secure = Secure::start();
+    let secure = Secure::shared();
+    let site = secure.cluster.unique("site");
     let owner = secure.s3(OWNER);
-    for path in ["/site", "/site/private/pay", "/site/open"] {
-        assert_eq!(owner.call("PUT", path, b"").status, 200);
+    for path in ["", "/private/pay", "/open"] {
+        assert_eq!(
+            owner.call("PUT", &format!("/{site}{path}"), b"").status,
+            200
+        );
     }
     secure.ok(
         OWNER,
-        &format!("{FS} -rm /s3v/site/private/pay /s3v/site/open"),
+        &format!("{FS} -rm /s3v/{site}/private/pay /s3v/{site}/open"),
     );
-    let policy = POLICY.replace("site/*.key", "site/tls.key");
-    let set = owner.call_with_query("PUT", ("/site", &[("policy", "")]), policy.as_bytes());
+    let policy = POLICY
+        .replace("site/*.key", "site/tls.key")
+        .replace("site", &site);
+    let set = owner.call_with_query(
+        "PUT",
+        (&format!("/{site}"), &[("policy", "")]),
+        policy.as_bytes(),
+    );
     assert!(set.status < 300, "{}", set.text);
-    let trash = format!("/s3v/site/.Trash/{OWNER}");
+    let trash = format!("/s3v/{site}/.Trash/{OWNER}");
     secure.ok(OWNER, &format!("fs -mkdir {trash}/deeper"));
     for paths in [
-        format!("{trash} /s3v/site/out"),
-        format!("{trash}/Current /s3v/site/out"),
+        format!("{trash} /s3v/{site}/out"),
+        format!("{trash}/Current /s3v/{site}/out"),
         format!("{trash}/Current {trash}/deeper"),
     ] {
         assert!(!secure.may(OWNER, &format!("fs -mv {paths}")), "{paths}");
     }
     secure.ok(OWNER, &format!("fs -mv {trash}/Current {trash}/monday"));
-    secure.ok(OWNER, &format!("fs -mv {trash}/monday/open /s3v/site"));
+    secure.ok(OWNER, &format!("fs -mv {trash}/monday/open /s3v/{site}"));
 }

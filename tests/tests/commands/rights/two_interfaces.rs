@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use serde_json::json;
 
-use super::listings::shared_buckets;
+use super::listings::own_buckets;
 use super::{ADMIN, MEMBER, OTHER, OWNER, Secure, Signed, account, script_as};
 
 const USERS: [&str; 3] = [OWNER, MEMBER, OTHER];
@@ -281,7 +281,7 @@ impl Twins {
 
 /// `mount` starts a mount with `rights=om`.
 fn compare_interfaces(layout: &str, mount: Option<fn(&Secure) -> SecondMount>) {
-    let secure = shared_buckets();
+    let secure = own_buckets();
     secure.execute(
         ADMIN,
         BUCKETS.map(|it| format!("bucket create s3v/{it} --layout {layout}")),

@@ -6,7 +6,7 @@ use std::process::Child;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::listings::shared_buckets;
+use super::listings::own_buckets;
 use super::*;
 
 /// A mount or a cluster in a mount namespace of its own.
@@ -35,7 +35,7 @@ impl Drop for Host {
 
 #[test]
 fn restrictions_bind_a_user_that_the_host_of_a_mount_cannot_look_up() {
-    let secure = shared_buckets();
+    let secure = own_buckets();
     assert!(secure.may_in_mount(
         ADMIN,
         "cd s3v/tree && umask 22 && echo x | tee pay open && sync pay open"

@@ -18,7 +18,7 @@ const HOMES: [&str; 2] = ["first", "second"];
 #[test]
 fn two_mounts_take_each_buffered_job_exactly_once() {
     const JOBS: usize = 20;
-    let team = Team::start();
+    let team = Team::shared();
     for _ in 0..number("ROUNDS", 2) {
         team.retry(|top| {
             let homes = [
@@ -80,7 +80,7 @@ fn two_mounts_take_each_buffered_job_exactly_once() {
 
 #[test]
 fn two_holders_cannot_move_their_directories_into_each_other() {
-    let team = Team::start();
+    let team = Team::shared();
     for _ in 0..number("ROUNDS", 2) {
         team.retry(|top| {
             // Each mount holds the directory that it moves, its parent, and a target deep in the other tree.
@@ -138,7 +138,7 @@ fn attributes(path: &Path) -> Result<(u32, u64, Option<u64>), Option<i32>> {
 
 #[test]
 fn random_changes_of_two_holders_match_a_local_directory() {
-    let team = Team::start();
+    let team = Team::shared();
     let (buckets, local) = (
         [&team.holder, &team.neighbour],
         team.cluster.scratch().join("local"),
@@ -146,7 +146,7 @@ fn random_changes_of_two_holders_match_a_local_directory() {
     HOMES
         .iter()
         .for_each(|home| fs::create_dir_all(local.join(home)).unwrap());
-    let mut rng = rng();
+    let (mut rng, before) = (rng(), team.recalls());
     for step in 0..number("STEPS", 600) {
         if step % 300 == 0 {
             std::iter::zip(buckets, HOMES).for_each(|(bucket, home)| team.hold(&bucket.join(home)));
@@ -171,8 +171,9 @@ fn random_changes_of_two_holders_match_a_local_directory() {
             }
         }
     }
-    println!("{} directories recalled", team.recalls());
-    assert!(team.recalls() > 0, "no change has crossed a delegation");
+    let recalls = team.recalls() - before;
+    println!("{recalls} directories recalled");
+    assert!(recalls > 0, "no change has crossed a delegation");
     buckets
         .iter()
         .for_each(|bucket| compare(&local, bucket, "at the end"));

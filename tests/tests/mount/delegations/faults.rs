@@ -8,10 +8,10 @@ use ozone_tests::content::{number, rng};
 use ozone_tests::tree::compare;
 use rand::RngExt;
 
-use super::{BUCKET, Team, ensure, fsync, names};
+use super::{Team, ensure, fsync, names};
 
 fn start() -> Team {
-    Team::with(ClusterOptions::default().evicting_after(EVICTION_TIMEOUT))
+    Team::start(ClusterOptions::default().evicting_after(EVICTION_TIMEOUT))
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn each_handle_of_a_mounted_directory_reports_a_create_that_was_lost_there_once(
         fs::create_dir(&there).unwrap();
         let mount = team
             .cluster
-            .mount_again_with(&format!("subdir={BUCKET}/{top}"));
+            .mount_again_with(&format!("subdir={}/{top}", team.bucket));
         team.hold(mount.path());
         fsync(mount.path());
         let handles = [(); 2].map(|()| File::open(mount.path()).unwrap());
@@ -132,6 +132,6 @@ fn a_crash_keeps_the_order_of_changes_across_directories_and_all_that_another_mo
             assert_eq!(fs::read_to_string(there.join(path(n))).unwrap(), path(n));
         }
         team.mount = team.cluster.mount_again();
-        team.holder = team.mount.path().join(BUCKET);
+        team.holder = team.mount.path().join(&team.bucket);
     }
 }

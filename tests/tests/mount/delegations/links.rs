@@ -8,7 +8,7 @@ use ozone_tests::layout::has_object_stores;
 use ozone_tests::shell::run;
 use ozone_tests::wait::wait_for;
 
-use super::{BUCKET, TIMEOUT, Team, ensure, fsync, names};
+use super::{TIMEOUT, Team, ensure, fsync, names};
 
 fn mode_and_links(path: &Path) -> (u32, u64) {
     let found = fs::metadata(path).unwrap();
@@ -24,7 +24,7 @@ fn link_files(team: &Team, top: &str, count: usize) {
     }
     run(&here, "cp", &["-al", "first", "second"]);
     // Unlike the neighbour, this client caches nothing.
-    team.cluster.sh(&format!("key list {BUCKET} --all"));
+    team.cluster.sh(&format!("key list {} --all", team.bucket));
 }
 
 #[test]
@@ -32,7 +32,7 @@ fn trees_of_existing_links_are_copied_and_removed_in_batches() {
     if has_object_stores() {
         return;
     }
-    let team = Team::start();
+    let team = Team::shared();
     team.retry(|top| {
         link_files(&team, top, 300);
         let (here, there) = (team.holder.join(top), team.neighbour.join(top));
@@ -56,7 +56,7 @@ fn another_name_shows_the_buffered_changes_of_a_linked_file() {
     if has_object_stores() {
         return;
     }
-    let team = Team::start();
+    let team = Team::shared();
     team.retry(|top| {
         link_files(&team, top, 3);
         let here = |path: &str| team.holder.join(top).join(path);

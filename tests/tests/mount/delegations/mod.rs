@@ -16,10 +16,13 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, metrics};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-const BUCKET: &str = "s3v/bucket";
 
 /// One bucket on two mounts.
 struct Team {
+    /// The name of the bucket in S3.
+    name: String,
+    /// `volume/bucket`.
+    bucket: String,
     /// The bucket on `mount`, and on the cluster's own mount.
     holder: PathBuf,
     neighbour: PathBuf,
@@ -29,16 +32,22 @@ struct Team {
 }
 
 impl Team {
-    fn start() -> Self {
-        Self::with(ClusterOptions::default())
+    fn shared() -> Self {
+        Self::on(Cluster::shared())
     }
 
-    fn with(options: ClusterOptions) -> Self {
-        let cluster = Cluster::start(options);
-        let neighbour = cluster.bucket("s3v", "bucket");
+    fn start(options: ClusterOptions) -> Self {
+        Self::on(Cluster::start(options))
+    }
+
+    fn on(cluster: Cluster) -> Self {
+        let name = cluster.unique("bucket");
+        let (neighbour, bucket) = (cluster.bucket("s3v", &name), format!("s3v/{name}"));
         let mount = cluster.mount_again();
         Self {
-            holder: mount.path().join(BUCKET),
+            holder: mount.path().join(&bucket),
+            name,
+            bucket,
             neighbour,
             attempts: Cell::new(0),
             mount,

@@ -7,9 +7,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::SystemTime;
 
+use ozone_tests::ClusterOptions;
 use ozone_tests::s3::S3;
 
-use super::{BUCKET, Team, ensure, fsync, names};
+use super::{Team, ensure, fsync, names};
 
 const FILES_PER_DIRECTORY: u64 = 100;
 const DIRECTORIES: u64 = 6;
@@ -57,7 +58,7 @@ fn needs_few_requests(
 
 #[test]
 fn a_mount_keeps_buffering_beside_other_clients() {
-    let team = Team::start();
+    let team = Team::start(ClusterOptions::default());
     let s3 = S3::of(&team.cluster, "user");
     let existing = |dir| team.neighbour.join(format!("existing/{dir}"));
     (0..DIRECTORIES).for_each(|dir| fs::create_dir_all(existing(dir)).unwrap());
@@ -121,7 +122,7 @@ fn a_mount_keeps_buffering_beside_other_clients() {
 fn a_series_of_existing_directories_is_prefetched_and_stays_coherent() {
     const SIBLINGS: u64 = 24;
     const FILES: u64 = 6;
-    let team = Team::start();
+    let team = Team::shared();
     team.retry(|name| {
         let [here, there] = [&team.holder, &team.neighbour].map(|bucket| bucket.join(name));
         fs::create_dir(&there).unwrap();
@@ -146,7 +147,7 @@ fn a_series_of_existing_directories_is_prefetched_and_stays_coherent() {
 
 #[test]
 fn two_mounts_that_unpack_into_the_same_directories_see_all_files() {
-    let team = Team::start();
+    let team = Team::shared();
     let tops = [("a", &team.holder), ("b", &team.neighbour)];
     std::thread::scope(|scope| {
         for (prefix, top) in tops {
@@ -169,11 +170,11 @@ fn two_mounts_that_unpack_into_the_same_directories_see_all_files() {
 
 #[test]
 fn eight_mounts_buffer_in_directories_of_their_own() {
-    let team = Team::start();
+    let team = Team::start(ClusterOptions::default());
     let mounts = [(); 6].map(|()| team.cluster.mount_again());
     let buckets = mounts
         .iter()
-        .map(|mount| mount.path().join(BUCKET))
+        .map(|mount| mount.path().join(&team.bucket))
         .chain([team.holder.clone(), team.neighbour.clone()]);
     let homes: Vec<_> = buckets
         .enumerate()

@@ -12,7 +12,7 @@ use ozone_tests::ozone_fs;
 use ozone_tests::s3::S3;
 use ozone_tests::shell::errno;
 
-use super::{BUCKET, Team, ensure, fsync, names};
+use super::{Team, ensure, fsync, names};
 
 const CONTENT: &str = "buffered";
 
@@ -47,11 +47,13 @@ fn assert_has_file(mid: &Path) {
 
 #[test]
 fn s3_requests_see_buffered_changes() {
-    let team = Team::start();
+    let team = Team::shared();
     let s3 = S3::of(&team.cluster, "root");
+    let bucket = format!("/{}", team.name);
+    let [copied, elsewhere] = ["copy", "elsewhere"].map(|key| format!("{bucket}/{key}"));
     let key = |top: &str| format!("{top}/mid/held/sub/file");
-    let path = |top: &str| format!("/bucket/{}", key(top));
-    let list = |query: &[(&str, &str)]| s3.call_with_query("GET", ("/bucket", query), b"").text;
+    let path = |top: &str| format!("{bucket}/{}", key(top));
+    let list = |query: &[(&str, &str)]| s3.call_with_query("GET", (&bucket, query), b"").text;
     with_buffered(&team, "GET", |top| {
         assert_eq!(s3.call("GET", &path(top), b"").body, CONTENT.as_bytes())
     });
@@ -80,12 +82,12 @@ fn s3_requests_see_buffered_changes() {
     });
     with_buffered(&team, "copy", |top| {
         let copy = s3.call_with_headers(
-            ("PUT", "/bucket/copy", &[]),
+            ("PUT", &copied, &[]),
             &[("x-amz-copy-source", &path(top))],
             b"",
         );
         assert_eq!(copy.status, 200);
-        assert_eq!(s3.call("GET", "/bucket/copy", b"").body, CONTENT.as_bytes());
+        assert_eq!(s3.call("GET", &copied, b"").body, CONTENT.as_bytes());
     });
     with_buffered(&team, "DELETE", |top| {
         assert_eq!(s3.call("DELETE", &path(top), b"").status, 204);
@@ -93,16 +95,16 @@ fn s3_requests_see_buffered_changes() {
     });
     team.retry(|top| {
         team.hold(&team.holder.join(top));
-        assert_eq!(s3.call("PUT", "/bucket/elsewhere", b"").status, 200);
+        assert_eq!(s3.call("PUT", &elsewhere, b"").status, 200);
         let (recalls, keys) = (
             team.recalls(),
             b"<Delete><Object><Key>elsewhere</Key></Object></Delete>",
         );
-        let deleted = s3.call_with_query("POST", ("/bucket", &[("delete", "")]), keys);
+        let deleted = s3.call_with_query("POST", (&bucket, &[("delete", "")]), keys);
         assert!(deleted.text.contains("<Deleted>"), "{}", deleted.text);
         let missing = s3.call_with_query("POST", ("/missing", &[("delete", "")]), keys);
         assert_eq!((missing.status, missing.code()), (404, "NoSuchBucket"));
-        assert_eq!(s3.call("HEAD", "/bucket", b"").status, 200);
+        assert_eq!(s3.call("HEAD", &bucket, b"").status, 200);
         assert_eq!(s3.call("GET", "/", b"").status, 200);
         ensure(
             team.recalls() == recalls,
@@ -113,9 +115,9 @@ fn s3_requests_see_buffered_changes() {
 
 #[test]
 fn hadoop_requests_see_buffered_changes_and_recall_no_others() {
-    let (jvm, team) = (Jvm::start(), Team::start());
+    let (jvm, team) = (Jvm::start(), Team::shared());
     let ofs = jvm.connect(&team.cluster.ofs());
-    let at = |top: &str, rest: &str| format!("/{BUCKET}/{top}/{rest}");
+    let at = |top: &str, rest: &str| format!("/{}/{top}/{rest}", team.bucket);
     with_buffered(&team, "status", |top| {
         assert_eq!(
             ofs.status(&at(top, "mid/held/sub/file")).unwrap()["len"],
@@ -158,40 +160,41 @@ fn hadoop_requests_see_buffered_changes_and_recall_no_others() {
 
 #[test]
 fn commands_on_ancestors_see_buffered_changes() {
-    let team = Team::start();
+    let team = Team::shared();
+    let bucket = &team.bucket;
     let run = |line: String| ozone_fs::ok(&team.cluster, &Vec::from_iter(line.split(' ')));
     with_buffered(&team, "du", |top| {
         assert_eq!(
-            run(format!("-du -s /{BUCKET}/{top}"))
+            run(format!("-du -s /{bucket}/{top}"))
                 .split_whitespace()
                 .next(),
             Some("8")
         );
     });
     with_buffered(&team, "ls -R", |top| {
-        assert!(run(format!("-ls -R /{BUCKET}/{top}")).contains("sub/file"))
+        assert!(run(format!("-ls -R /{bucket}/{top}")).contains("sub/file"))
     });
     with_buffered(&team, "mv", |top| {
-        run(format!("-mv /{BUCKET}/{top}/mid /{BUCKET}/{top}/moved"));
+        run(format!("-mv /{bucket}/{top}/mid /{bucket}/{top}/moved"));
         assert!(!team.holder.join(top).join("mid").exists());
         assert_has_file(&team.neighbour.join(top).join("moved"));
     });
     with_buffered(&team, "rm -r", |top| {
         let held = File::open(team.holder.join(top).join("mid/held")).unwrap();
-        run(format!("-rm -r -skipTrash /{BUCKET}/{top}"));
+        run(format!("-rm -r -skipTrash /{bucket}/{top}"));
         assert!(!team.holder.join(top).exists());
         // A create in the removed tree may fail, but must not be accepted and then refused.
         let _ = nix::sys::stat::mkdirat(&held, "after", nix::sys::stat::Mode::S_IRWXU);
     });
     with_buffered(&team, "snapshot", |top| {
-        team.cluster.sh(&format!("snapshot create {BUCKET} {top}"));
+        team.cluster.sh(&format!("snapshot create {bucket} {top}"));
         assert_has_file(&team.neighbour.join(format!(".snapshot/{top}/{top}/mid")));
     });
 }
 
 #[test]
 fn calls_on_another_mount_see_buffered_changes() {
-    let team = Team::start();
+    let team = Team::shared();
     let at = |top: &str, path: &str| team.neighbour.join(top).join(path);
     with_buffered(&team, "read", |top| assert_has_file(&at(top, "mid")));
     with_buffered(&team, "attributes in a listing of the parent", |top| {
@@ -231,7 +234,7 @@ fn mode_and_links(found: std::io::Result<fs::Metadata>) -> (u32, u64) {
 
 #[test]
 fn a_file_shows_buffered_changes_through_other_links_and_old_descriptors() {
-    let team = Team::start();
+    let team = Team::shared();
     team.retry(|top| {
         let here = |path: &str| team.holder.join(top).join(path);
         let there = |path: &str| team.neighbour.join(top).join(path);
@@ -280,7 +283,7 @@ fn a_file_shows_buffered_changes_through_other_links_and_old_descriptors() {
 
 #[test]
 fn a_read_that_recalls_a_change_of_its_file_sees_an_earlier_append() {
-    let team = Team::start();
+    let team = Team::shared();
     let changes: [fn(&Path); 3] = [
         |log| fs::rename(log, log.with_extension("1")).unwrap(),
         |log| fs::set_permissions(log, Permissions::from_mode(0o600)).unwrap(),

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use ozone_tests::cluster::{EVICTION_TIMEOUT, Paused, SecondMount};
-use ozone_tests::{ClusterOptions, Daemon, DaemonOptions, Daemons};
+use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
 
 use super::program::{Program, wait_until};
 use super::{KINDS, TwoMounts, await_lock_delegation, open_durable};
@@ -13,7 +13,8 @@ use super::{KINDS, TwoMounts, await_lock_delegation, open_durable};
 const LEASE: Duration = Duration::from_secs(1);
 
 fn start() -> TwoMounts {
-    TwoMounts::with(ClusterOptions::default().evicting_after(EVICTION_TIMEOUT))
+    let options = ClusterOptions::default().evicting_after(EVICTION_TIMEOUT);
+    TwoMounts::on(Cluster::start(options))
 }
 
 #[test]

@@ -1,4 +1,4 @@
-# Drives the helper through mount(8). Usage, in a private mount namespace: OZONE OM
+# Drives the helper through mount(8). Usage, in a private mount namespace: OZONE OM VOLUME
 set -eux
 mkdir sbin point auto
 trap 'for n in 1 2 3; do umount -licq "$PWD/point" "$PWD/auto" || true; done' EXIT
@@ -9,7 +9,7 @@ refused() { ! "$@"; }
 
 mount -t tmpfs below point
 touch point/hidden
-echo "$2:/vol/bucket $PWD/point ozone defaults,_netdev,nofail,x-systemd.automount 0 0" >fstab
+echo "$2:/$3/bucket $PWD/point ozone defaults,_netdev,nofail,x-systemd.automount 0 0" >fstab
 mount -T fstab -a
 mount -T fstab -a
 refused mount -T fstab point
@@ -28,16 +28,16 @@ sync point
 umount point
 test "$(ls point)" = hidden
 
-sbin/mount.ozone "$2:/vol" point -o suid,dev,snapshots=ro,subdir=bucket
+sbin/mount.ozone "$2:/$3" point -o suid,dev,snapshots=ro,subdir=bucket
 mount -o remount,snapshots=ro,subdir=bucket point
-refused mount -o remount,subdir=vol/bucket point
+refused mount -o remount,"subdir=$3/bucket" point
 refused grep -E "$PWD/point fuse.ozone .*(nosuid|nodev)" /proc/mounts
 umount point
 
 mkfifo pipe
 exec 7<>pipe
 mount -t autofs -o fd=7,minproto=5,maxproto=5,direct automounter auto || mount --bind auto auto
-for source in "$2/vol/bucket/dir" "ofs://$2/vol/bucket/dir" "$2:/vol -o subdir=bucket/dir"; do
+for source in "$2/$3/bucket/dir" "ofs://$2/$3/bucket/dir" "$2:/$3 -o subdir=bucket/dir"; do
   mount -t fuse.ozone $source auto
   test "$(ls auto)" = new
   umount auto

@@ -7,13 +7,18 @@ use std::path::Path;
 use nix::sys::statvfs::statvfs;
 use ozone_tests::cluster::{SecondMount, binary};
 use ozone_tests::shell::run;
+use ozone_tests::signal::await_exit;
 use ozone_tests::{Cluster, ClusterOptions};
 
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/mount/mounting");
 
 fn mount(cluster: &Cluster, path: &str) -> SecondMount {
     let source = format!("{}:{path}", cluster.om_address());
-    SecondMount::start(&source, tempfile::tempdir().unwrap(), "")
+    cluster.adopt(SecondMount::start(
+        &source,
+        tempfile::tempdir().unwrap(),
+        "",
+    ))
 }
 
 fn sh(dir: &Path, script: &str) -> String {
@@ -27,14 +32,17 @@ fn capacity(dir: &Path) -> u64 {
 
 #[test]
 fn a_mounted_directory_is_coherent_has_no_way_out_and_follows_its_rename() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
+    let bucket = cluster.bucket(&vol, "bucket");
     sh(
         &bucket,
         "mkdir -p home/ann/a/b home/bob; echo hello >home/ann/note; touch home/bob/secret; sync .",
     );
-    cluster.sh("key setquota vol/bucket/home/ann --space-quota 300MB");
-    let mounted = mount(&cluster, "/vol/bucket/home/ann");
+    cluster.sh(&format!(
+        "key setquota {vol}/bucket/home/ann --space-quota 300MB"
+    ));
+    let mounted = mount(&cluster, &format!("/{vol}/bucket/home/ann"));
     let (root, home) = (mounted.path(), bucket.join("home/ann"));
     let handles = format!(
         "python3 {SOURCES}/handles.py {} a/b note ../bob/secret .. ../..",
@@ -67,35 +75,37 @@ fn a_mounted_directory_is_coherent_has_no_way_out_and_follows_its_rename() {
     sh(&bucket, "rm -r moved; sync .");
     assert!(fs::write(root.join("lost"), "").is_err());
     nix::mount::umount(root).unwrap();
+    await_exit(mounted.guard_pid()).unwrap();
 }
 
 #[test]
 fn buckets_of_both_layouts_their_links_directories_and_snapshots_can_be_the_root() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    cluster.sh("volume create vol");
-    cluster.sh("volume create links");
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let (vol, links) = (cluster.volume(), cluster.unique("links"));
+    cluster.sh(&format!("volume create {vol}"));
+    cluster.sh(&format!("volume create {links}"));
     for layout in ["fso", "obs"] {
         cluster.sh(&format!(
-            "bucket create vol/{layout} --layout {layout} --space-quota 100MB"
+            "bucket create {vol}/{layout} --layout {layout} --space-quota 100MB"
         ));
-        cluster.sh(&format!("bucket link vol/{layout} links/{layout}"));
-        let bucket = mount(&cluster, &format!("/links/{layout}"));
+        cluster.sh(&format!("bucket link {vol}/{layout} {links}/{layout}"));
+        let bucket = mount(&cluster, &format!("/{links}/{layout}"));
         sh(bucket.path(), "mkdir dir; echo old >dir/key; sync .");
-        cluster.sh(&format!("snapshot create vol/{layout} first"));
-        let dir = mount(&cluster, &format!("/vol/{layout}/dir"));
+        cluster.sh(&format!("snapshot create {vol}/{layout} first"));
+        let dir = mount(&cluster, &format!("/{vol}/{layout}/dir"));
         sh(dir.path(), "rm key; echo new >other; mv other key; sync .");
         assert_eq!([bucket.path(), dir.path()].map(capacity), [100 << 20; 2]);
         assert_eq!(
             sh(bucket.path(), "cat .snapshot/first/dir/key dir/key"),
             "old\nnew\n"
         );
-        let past = mount(&cluster, &format!("/vol/{layout}/.snapshot/first/dir"));
+        let past = mount(&cluster, &format!("/{vol}/{layout}/.snapshot/first/dir"));
         assert_eq!(sh(past.path(), "ls; cat key"), "key\nold\n");
         assert!(fs::write(past.path().join("new"), "").is_err());
     }
-    symlink("dir", cluster.mountpoint().join("vol/fso/link")).unwrap();
+    symlink("dir", cluster.mountpoint().join(format!("{vol}/fso/link"))).unwrap();
     let point = tempfile::tempdir().unwrap();
-    for path in ["/vol/none", "/vol/fso/dir/key", "/vol/fso/link"] {
+    for path in ["none", "fso/dir/key", "fso/link"].map(|it| format!("/{vol}/{it}")) {
         let source = format!("{}:{path}", cluster.om_address());
         let output = cluster.ozone(&["mount", &source, point.path().to_str().unwrap()]);
         let error = String::from_utf8_lossy(&output.stderr);
@@ -105,13 +115,14 @@ fn buckets_of_both_layouts_their_links_directories_and_snapshots_can_be_the_root
 
 #[test]
 fn an_entry_of_fstab_mounts_once_over_another_filesystem_and_can_be_remounted() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    sh(&cluster.bucket("vol", "bucket"), "mkdir dir; sync .");
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
+    sh(&cluster.bucket(&vol, "bucket"), "mkdir dir; sync .");
     let (dir, ozone, om) = (tempfile::tempdir().unwrap(), binary(), cluster.om_address());
     sh(
         dir.path(),
         &format!(
-            "unshare -m bash {SOURCES}/fstab.sh {} {om}",
+            "unshare -m bash {SOURCES}/fstab.sh {} {om} {vol}",
             ozone.display()
         ),
     );
@@ -120,8 +131,8 @@ fn an_entry_of_fstab_mounts_once_over_another_filesystem_and_can_be_remounted() 
 #[test]
 #[cfg(target_arch = "x86_64")]
 fn a_program_of_32_bits_lists_and_seeks_in_a_directory() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let bucket = cluster.bucket(&cluster.volume(), "bucket");
     sh(&bucket, "seq 1100 | xargs touch");
     sh(
         cluster.scratch(),

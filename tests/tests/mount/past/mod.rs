@@ -16,24 +16,29 @@ fn sh(dir: &Path, script: &str) -> String {
 }
 
 fn mount(cluster: &Cluster, path: &str) -> SecondMount {
-    let source = format!("{}:/vol/{path}", cluster.om_address());
-    SecondMount::start(&source, tempfile::tempdir().unwrap(), "")
+    let source = format!("{}:/{}/{path}", cluster.om_address(), cluster.volume());
+    cluster.adopt(SecondMount::start(
+        &source,
+        tempfile::tempdir().unwrap(),
+        "",
+    ))
 }
 
 /// Creates a bucket of each layout, under the layout's name.
 fn buckets(cluster: &Cluster) -> [(&'static str, PathBuf); 2] {
-    cluster.sh("volume create vol");
+    let vol = cluster.volume();
+    cluster.sh(&format!("volume create {vol}"));
     ["fso", "obs"].map(|layout| {
         cluster.sh(&format!(
-            "bucket create vol/{layout} --layout {layout} --space-quota 10GB"
+            "bucket create {vol}/{layout} --layout {layout} --space-quota 10GB"
         ));
-        (layout, cluster.mountpoint().join("vol").join(layout))
+        (layout, cluster.mountpoint().join(&vol).join(layout))
     })
 }
 
 #[test]
 fn each_directory_shows_the_snapshots_that_have_it() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::shared();
     for (layout, bucket) in buckets(&cluster) {
         sh(&bucket, "mkdir .snapshot/early; mkdir -p a/b/c own/.snapshot; echo own >own/.snapshot/f; echo old >a/b/report
             mkdir .snapshot/monday; echo new >a/b/report; mkdir .snapshot/tuesday");
@@ -108,7 +113,7 @@ fn each_directory_shows_the_snapshots_that_have_it() {
 
 #[test]
 fn stored_entries_named_snapshot_can_be_copied_back() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
     for (_, bucket) in buckets(&cluster) {
         sh(
             &bucket,
@@ -127,8 +132,8 @@ fn stored_entries_named_snapshot_can_be_copied_back() {
 
 #[test]
 fn a_renamed_directory_and_its_successor_both_show_its_past() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    let bucket = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let bucket = cluster.bucket(&cluster.volume(), "bucket");
     sh(
         &bucket,
         "mkdir -p a/b/c; echo old >a/b/c/f; mkdir .snapshot/first; mv a/b moved; rm -r moved/c; mkdir moved/c a/b",
@@ -146,7 +151,7 @@ fn a_renamed_directory_and_its_successor_both_show_its_past() {
 
 #[test]
 fn a_user_needs_the_rights_of_the_past_and_manages_only_its_own_snapshots() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
     let may = |dir: &Path, command: &str| {
         let script = format!(
             "LC_ALL=C setpriv --reuid 65534 --regid 65534 --clear-groups {command} 2>&1 && echo allowed || true"
@@ -177,10 +182,11 @@ fn a_user_needs_the_rights_of_the_past_and_manages_only_its_own_snapshots() {
 
 #[test]
 fn the_versions_of_a_file_are_its_distinct_contents() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
     let versions = |path: &str| -> Value {
         let listed: Vec<Value> =
-            serde_json::from_str(&cluster.sh(&format!("snapshot versions vol/{path}"))).unwrap();
+            serde_json::from_str(&cluster.sh(&format!("snapshot versions {vol}/{path}"))).unwrap();
         listed
             .iter()
             .map(|it| json!([it["key"], it["snapshots"], it["current"]]))
@@ -206,7 +212,7 @@ fn the_versions_of_a_file_are_its_distinct_contents() {
         assert_eq!(versions(&path), json!([first, second(false)]));
         assert!(
             cluster
-                .sh_refused(&format!("snapshot versions vol/{layout}/d"))
+                .sh_refused(&format!("snapshot versions {vol}/{layout}/d"))
                 .contains("neither")
         );
     }

@@ -50,7 +50,7 @@ def records():
 
     def by_command():
         for line in e:
-            ozone("fs", "-appendToFile", "-", "/vol/bucket/log", stdin=line)
+            ozone("fs", "-appendToFile", "-", os.environ["BUCKET"] + "/log", stdin=line)
 
     (a, b, c, d), e = map(lines, b"abcd"), lines(ord("e"), 5)
     open(HERE + "/log", "w").close()

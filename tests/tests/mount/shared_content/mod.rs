@@ -5,22 +5,24 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 
+use ozone_tests::Cluster;
 use ozone_tests::cluster::binary;
-use ozone_tests::{Cluster, ClusterOptions};
 
 const APPENDS: &str = include_str!("appends.py");
 const PAUSES: &str = include_str!("pauses.py");
 
 /// Runs one function of `script`. The script prints requests, one per line, and waits for each reply.
 fn run(script: &str, scenario: &str) {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let here = cluster.bucket("vol", "bucket");
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let here = cluster.bucket(&vol, "bucket");
     let second = cluster.mount_again();
-    let there = second.path().join("vol/bucket");
+    let there = second.path().join(format!("{vol}/bucket"));
     let mut child = Command::new("python3")
         .args(["-u", "-c", &format!("{script}\n{scenario}()")])
         .envs([("HERE", &here), ("THERE", &there), ("OZONE", &binary())])
         .env("OM", cluster.om_address())
+        .env("BUCKET", format!("/{vol}/bucket"))
         .env("THERE_PID", second.pid().to_string())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

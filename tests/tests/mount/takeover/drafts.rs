@@ -11,10 +11,13 @@ use crate::locks::program::{Program, wait_until};
 
 /// Returns a key with the object "old", and a program that has committed `change` to it and has then lost a write.
 fn crashed_writer(fixture: &Fixture, change: &str) -> (String, Program) {
-    fixture.cluster.sh("bucket create --layout obs vol/store");
+    let vol = fixture.cluster.volume();
+    fixture
+        .cluster
+        .sh(&format!("bucket create --layout obs {vol}/store"));
     // On a busy machine, the mount may send the write before the crash.
     let attempt = |n| {
-        let key = format!("vol/store/log{n}");
+        let key = format!("{vol}/store/log{n}");
         let path = fixture.mount.path().join(&key);
         let writer = Program::start(&path, "start() or write('old') or os.fsync(fd)");
         writer.run(change);
@@ -57,19 +60,26 @@ fn a_log_that_is_opened_again_keeps_its_committed_and_its_later_lines() {
 #[test]
 fn a_write_to_a_damaged_edit_fails_at_once_and_the_edit_can_be_recovered() {
     let fixture = Fixture::start();
+    let vol = fixture.cluster.volume();
     let (key, old) = crashed_writer(&fixture, "write('b')");
     let path = fixture.mount.path().join(&key);
     let new = Program::start(&path, "start(os.O_WRONLY | os.O_APPEND)");
     assert_eq!(new.eval("write('never stored')"), "EIO");
     drop((old, new));
     wait_until("the draft is set aside", || {
-        fixture.cluster.sh("draft list vol/store").contains("true")
+        fixture
+            .cluster
+            .sh(&format!("draft list {vol}/store"))
+            .contains("true")
     });
     assert_eq!(fs::read(path).unwrap(), b"old");
     fixture
         .cluster
         .sh(&format!("draft recover {key} --to found"));
-    assert_eq!(fixture.cluster.sh("key cat vol/store/found"), "bld");
+    assert_eq!(
+        fixture.cluster.sh(&format!("key cat {vol}/store/found")),
+        "bld"
+    );
 }
 
 #[test]

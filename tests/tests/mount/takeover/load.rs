@@ -6,10 +6,12 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use ozone_tests::Cluster;
+use ozone_tests::cluster::binary;
 use ozone_tests::content::{bytes, number, rng, write_durably};
 use rand::RngExt;
 
-use super::{CRASH_LOOP, Fixture};
+use super::{CRASH_LOOP, Fixture, without_evictions};
 
 const PROGRAMS: [&str; 8] = [
     "database",
@@ -81,13 +83,20 @@ impl Drop for Load {
     }
 }
 
+/// The programs expect the volume `vol`, and leave much garbage.
+fn own_fixture() -> Fixture {
+    Fixture::on(Cluster::start(without_evictions()), |_| {
+        Command::new(binary())
+    })
+}
+
 fn pause(rng: &mut impl RngExt) {
     std::thread::sleep(Duration::from_millis(rng.random_range(0..MAX_PAUSE_MS)));
 }
 
 #[test]
 fn upgrades_cause_no_error() {
-    let (fixture, mut rng) = (Fixture::start(), rng());
+    let (fixture, mut rng) = (own_fixture(), rng());
     let load = Load::start(&fixture, "forbidden");
     for _ in 0..number("UPGRADES", 3) {
         pause(&mut rng);
@@ -98,7 +107,7 @@ fn upgrades_cause_no_error() {
 
 #[test]
 fn kills_lose_and_double_no_byte_without_an_error() {
-    let (fixture, mut rng) = (Fixture::start(), rng());
+    let (fixture, mut rng) = (own_fixture(), rng());
     let load = Load::start(&fixture, "allowed");
     for kill in 1..=number("KILLS", 6) {
         pause(&mut rng);

@@ -17,13 +17,14 @@ const DATABASES: [(&str, &str); 2] = [("Wal", "disk I/O error"), ("Lmdb", "EBUSY
 fn in_all_setups(check: impl Fn([PathBuf; 2])) {
     for start in [Fixture::start, without_resend] {
         let it = start();
+        let vol = it.cluster.volume();
         it.cluster
-            .sh("bucket create vol/flat --layout OBJECT_STORE");
-        for bucket in ["vol/bucket", "vol/flat"] {
+            .sh(&format!("bucket create {vol}/flat --layout OBJECT_STORE"));
+        for bucket in ["bucket", "flat"] {
             println!("in {bucket}");
             check([
-                it.mount.path().join(bucket),
-                it.cluster.mountpoint().join(bucket),
+                it.mount.path().join(&vol).join(bucket),
+                it.cluster.mountpoint().join(&vol).join(bucket),
             ]);
         }
     }

@@ -21,7 +21,16 @@ use crate::locks::program::{Program, signal, wait_until};
 
 /// So many crashes in a row end a mount.
 const CRASH_LOOP: usize = 10;
-const BUCKET: &str = "vol/bucket";
+
+/// An eviction would hide a session that no server continues.
+fn without_evictions() -> ClusterOptions {
+    ClusterOptions::single_replica().with("ozone.om.session.eviction.timeout=10h")
+}
+
+/// Returns `volume/bucket` for the usual bucket of a test.
+fn bucket(cluster: &Cluster) -> String {
+    format!("{}/bucket", cluster.volume())
+}
 
 /// A mount whose server is replaced, beside that of the cluster.
 struct Fixture {
@@ -36,29 +45,30 @@ impl Fixture {
 
     /// `program` returns the command without its arguments.
     fn with(program: impl FnOnce(&Cluster) -> Command) -> Self {
-        let mut options = ClusterOptions::single_replica();
-        // An eviction would hide a session that no server continues.
-        options
-            .sets
-            .push("ozone.om.session.eviction.timeout=10h".to_owned());
-        let cluster = Cluster::start(options);
-        fs::create_dir_all(cluster.mountpoint().join(BUCKET)).unwrap();
+        Self::on(Cluster::shared_with(without_evictions()), program)
+    }
+
+    fn on(cluster: Cluster, program: impl FnOnce(&Cluster) -> Command) -> Self {
+        fs::create_dir_all(cluster.mountpoint().join(bucket(&cluster))).unwrap();
         let (mut command, dir) = (program(&cluster), tempfile::tempdir().unwrap());
         command
             .args(["mount", cluster.om_address()])
             .arg(dir.path());
-        let mount = SecondMount::spawn(command, dir);
+        let mount = cluster.adopt(SecondMount::spawn(command, dir));
         await_device(mount.guard_pid());
         Self { mount, cluster }
     }
 
     fn here(&self, name: &str) -> PathBuf {
-        self.mount.path().join(BUCKET).join(name)
+        self.mount.path().join(bucket(&self.cluster)).join(name)
     }
 
     /// The same file on the other mount.
     fn there(&self, name: &str) -> PathBuf {
-        self.cluster.mountpoint().join(BUCKET).join(name)
+        self.cluster
+            .mountpoint()
+            .join(bucket(&self.cluster))
+            .join(name)
     }
 
     fn crash(&self) {
@@ -165,7 +175,8 @@ fn the_next_server_returns_lock_delegations_with_the_locks_in_memory() {
 fn an_upgrade_strands_no_quota_reservation() {
     let fixture = Fixture::start();
     fs::create_dir(fixture.there("limited")).unwrap();
-    let limit = format!("key setquota {BUCKET}/limited --space-quota 1GB");
+    let bucket = bucket(&fixture.cluster);
+    let limit = format!("key setquota {bucket}/limited --space-quota 1GB");
     fixture.cluster.sh(&limit);
     let before = fixture.cluster.om_requests("ReserveQuota");
     wait_until("the mount has a reservation", || {
@@ -342,7 +353,8 @@ fn a_mount_outlasts_an_installed_program_that_does_not_start() {
 
 #[test]
 fn the_old_server_continues_if_the_configuration_names_another_cluster() {
-    let [own, other] = [(); 2].map(|()| Cluster::start(ClusterOptions::single_replica()));
+    let own = Cluster::shared_with(ClusterOptions::single_replica());
+    let other = Cluster::shared();
     let [config, log] = ["mount.xml", "log"].map(|name| own.scratch().join(name));
     let configure = |cluster: &Cluster| {
         let properties = [
@@ -367,7 +379,7 @@ fn the_old_server_continues_if_the_configuration_names_another_cluster() {
         .args(["mount", "service"])
         .arg(dir.path());
     command.stderr(File::create(&log).unwrap());
-    let mount = SecondMount::spawn(command, dir);
+    let mount = own.adopt(SecondMount::spawn(command, dir));
     await_device(mount.guard_pid());
     let server = mount.pid();
     configure(&other);
@@ -377,7 +389,7 @@ fn the_old_server_continues_if_the_configuration_names_another_cluster() {
         log.contains("it has the cluster") && log.contains("the old one continues")
     });
     assert_eq!(mount.pid(), server);
-    fs::create_dir_all(mount.path().join(BUCKET)).unwrap();
+    fs::create_dir_all(mount.path().join(bucket(&own))).unwrap();
 }
 
 #[test]

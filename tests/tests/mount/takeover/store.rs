@@ -11,11 +11,11 @@ use nix::sys::signal::Signal;
 use nix::sys::statvfs::statvfs;
 use ozone_tests::cluster::{EVICTION_TIMEOUT, binary};
 use ozone_tests::daemons::{is_mounted, unmount};
-use ozone_tests::signal::kill_child;
+use ozone_tests::signal::{await_exit, kill_child};
 use ozone_tests::{Cluster, ClusterOptions};
 use tempfile::TempDir;
 
-use super::{BUCKET, await_device, lock_holder};
+use super::{await_device, bucket, lock_holder};
 use crate::locks::program::{Program, signal, wait_until};
 
 struct Node {
@@ -36,9 +36,13 @@ fn start_store(socket: &Path) -> Child {
 }
 
 impl Node {
-    fn start(options: ClusterOptions) -> Self {
-        let (cluster, run) = (Cluster::start(options), tempfile::tempdir().unwrap());
-        fs::create_dir_all(cluster.mountpoint().join(BUCKET)).unwrap();
+    fn start() -> Self {
+        Self::on(Cluster::shared_with(ClusterOptions::single_replica()))
+    }
+
+    fn on(cluster: Cluster) -> Self {
+        let run = tempfile::tempdir().unwrap();
+        fs::create_dir_all(cluster.mountpoint().join(bucket(&cluster))).unwrap();
         let mut node = Self {
             store: start_store(&run.path().join("socket")),
             guard: None,
@@ -56,11 +60,14 @@ impl Node {
     }
 
     fn here(&self, name: &str) -> PathBuf {
-        self.point.path().join(BUCKET).join(name)
+        self.point.path().join(bucket(&self.cluster)).join(name)
     }
 
     fn there(&self, name: &str) -> PathBuf {
-        self.cluster.mountpoint().join(BUCKET).join(name)
+        self.cluster
+            .mountpoint()
+            .join(bucket(&self.cluster))
+            .join(name)
     }
 
     fn command(&self) -> Command {
@@ -94,6 +101,14 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
+        // After a kill, the session would wait for a successor and delay the next test of the cluster.
+        if let Some(guard) = &self.guard
+            && !std::thread::panicking()
+            && umount2(self.point.path(), MntFlags::empty()).is_ok()
+        {
+            // The kill below ends a guard that outlives its mount.
+            let _ = await_exit(guard.id());
+        }
         for child in self.guard.iter_mut().chain([&mut self.store]) {
             let _ = kill_child(child);
         }
@@ -104,7 +119,7 @@ impl Drop for Node {
 
 #[test]
 fn the_next_command_continues_a_mount_after_sigterm_and_sigkill() {
-    let mut node = Node::start(ClusterOptions::single_replica());
+    let mut node = Node::start();
     assert_eq!(fs::metadata(node.socket()).unwrap().mode() & 0o777, 0o600);
     let holder = lock_holder(&node.here("file"));
     let rival = Program::open(&node.there("file"));
@@ -121,7 +136,7 @@ fn the_next_command_continues_a_mount_after_sigterm_and_sigkill() {
 
 #[test]
 fn no_number_of_stop_signals_ends_a_mount_that_the_store_holds() {
-    let mut node = Node::start(ClusterOptions::single_replica());
+    let mut node = Node::start();
     let holder = lock_holder(&node.here("file"));
     for _ in 0..8 {
         let guard = node.guard.as_mut().unwrap();
@@ -147,7 +162,7 @@ fn soft_is_refused_with_a_descriptor_store() {
 
 #[test]
 fn a_second_guard_and_other_options_are_refused_and_leave_the_mount() {
-    let mut node = Node::start(ClusterOptions::single_replica());
+    let mut node = Node::start();
     let holder = lock_holder(&node.here("file"));
     let error = node.refusal(&[]);
     assert!(error.contains("still serves"), "{error}");
@@ -160,7 +175,7 @@ fn a_second_guard_and_other_options_are_refused_and_leave_the_mount() {
 
 #[test]
 fn a_restarted_store_gets_the_mount_again_and_loses_it_by_an_unmount() {
-    let mut node = Node::start(ClusterOptions::single_replica());
+    let mut node = Node::start();
     kill_child(&mut node.store).unwrap();
     node.store = start_store(&node.socket());
     await_device(node.store.id());
@@ -175,7 +190,8 @@ fn a_restarted_store_gets_the_mount_again_and_loses_it_by_an_unmount() {
 
 #[test]
 fn a_successor_after_an_eviction_fails_the_holder_of_a_lost_lock_and_serves_new_work() {
-    let mut node = Node::start(ClusterOptions::single_replica().evicting_after(EVICTION_TIMEOUT));
+    let options = ClusterOptions::single_replica().evicting_after(EVICTION_TIMEOUT);
+    let mut node = Node::on(Cluster::start(options));
     let holder = lock_holder(&node.here("file"));
     node.end_guard(Signal::SIGTERM);
     let rival = Program::open(&node.there("file"));

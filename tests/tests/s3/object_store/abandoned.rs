@@ -19,7 +19,7 @@ fn crash(fixture: &Fixture, grown: &[&str], edited: &[&str]) {
 
 fn crash_in_existing(fixture: &Fixture, grown: &[&str], edited: &[&str]) {
     let second = fixture.cluster.mount_again();
-    let at = |key| second.path().join("s3v/bucket").join(key);
+    let at = |key| fixture.root_in(&second).join(key);
     let mut files = Vec::from_iter(grown.iter().map(|key| append(&at(*key), "new")));
     for key in edited {
         let mut file = File::create(at(*key)).unwrap();
@@ -40,9 +40,10 @@ fn crash_in_existing(fixture: &Fixture, grown: &[&str], edited: &[&str]) {
 
 /// Waits for this listing, in which a star follows the drafts that are set aside.
 fn await_drafts(fixture: &Fixture, expected: &str) {
+    let bucket = &fixture.address;
     wait_for(TIMEOUT, || {
         let all: Vec<Value> =
-            serde_json::from_str(&fixture.cluster.sh("draft list s3v/bucket")).unwrap();
+            serde_json::from_str(&fixture.cluster.sh(&format!("draft list {bucket}"))).unwrap();
         let show = |it: &Value| {
             it["name"].as_str().unwrap().to_owned() + if it["setAside"] == true { "*" } else { "" }
         };
@@ -88,14 +89,17 @@ fn a_grown_draft_stays_in_the_mounts_until_a_writer_or_its_owner_publishes_it() 
 
 #[test]
 fn an_edit_a_put_a_deletion_and_a_restore_set_a_draft_aside_for_its_recovery() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
+    let bucket = &fixture.address;
     fixture.put("deleted", b"");
     fixture.put("restored", b"");
-    fixture.cluster.sh("snapshot create s3v/bucket first");
+    fixture
+        .cluster
+        .sh(&format!("snapshot create {bucket} first"));
     crash(&fixture, &["deleted", "put", "restored"], &["edited"]);
     await_drafts(&fixture, "deleted edited* put restored");
     let put = fixture.s3.call_with_headers(
-        ("PUT", "/bucket/put", &[]),
+        ("PUT", &fixture.path("put"), &[]),
         &[("if-none-match", "*")],
         b"put",
     );
@@ -103,15 +107,17 @@ fn an_edit_a_put_a_deletion_and_a_restore_set_a_draft_aside_for_its_recovery() {
     fixture.call("DELETE", "deleted", b"");
     await_drafts(&fixture, "deleted* edited* put* restored");
     assert_eq!(fs::read(fixture.root().join("edited")).unwrap(), b"old");
-    assert!(refusal(&fixture, "sh draft recover s3v/bucket/put").contains("--to"));
+    assert!(refusal(&fixture, &format!("sh draft recover {bucket}/put")).contains("--to"));
     fixture.put("dir/file", b"");
-    assert!(refusal(&fixture, "sh draft recover s3v/bucket/put --to dir").contains("directory"));
+    assert!(
+        refusal(&fixture, &format!("sh draft recover {bucket}/put --to dir")).contains("directory")
+    );
     for (options, warnings) in [
         ("deleted --dry-run", 0),
         ("./restored --dry-run", 1),
         ("", 1),
     ] {
-        let line = format!("sh snapshot restore s3v/bucket first {options}");
+        let line = format!("sh snapshot restore {bucket} first {options}");
         let output = fixture
             .cluster
             .ozone(&Vec::from_iter(line.split_whitespace()));
@@ -133,7 +139,7 @@ fn an_edit_a_put_a_deletion_and_a_restore_set_a_draft_aside_for_its_recovery() {
         let to = format!("found/{key}");
         fixture
             .cluster
-            .sh(&format!("draft recover s3v/bucket/{key} --to {to}"));
+            .sh(&format!("draft recover {bucket}/{key} --to {to}"));
         assert_eq!(fixture.get(&to).unwrap(), content.as_bytes());
         let mode = append(&fixture.root().join(&to), "!")
             .metadata()
@@ -159,10 +165,11 @@ fn an_open_file_that_a_rename_replaces_is_kept_only_if_its_mount_dies() {
 }
 
 fn replace_open_files(replace: fn(&Fixture, &str)) {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
+    let bucket = &fixture.address;
     let second = fixture.cluster.mount_again();
     let [closed, _open] = ["closed", "open"].map(|key| {
-        let file = append(&second.path().join("s3v/bucket").join(key), "new");
+        let file = append(&fixture.root_in(&second).join(key), "new");
         assert_eq!(fs::read(fixture.root().join(key)).unwrap(), b"new");
         replace(&fixture, key);
         file
@@ -178,7 +185,7 @@ fn replace_open_files(replace: fn(&Fixture, &str)) {
     });
     fixture
         .cluster
-        .sh("draft recover s3v/bucket/open --to found");
+        .sh(&format!("draft recover {bucket}/open --to found"));
     assert_eq!(fixture.get("found").unwrap(), b"new");
 }
 
@@ -203,15 +210,16 @@ fn drafts_take_quota_and_only_those_that_are_set_aside_expire() {
 
 #[test]
 fn a_deletion_in_a_gdpr_bucket_erases_the_drafts_of_its_key() {
-    let fixture = Fixture::start();
-    fixture.cluster.sh("bucket delete s3v/bucket");
+    let fixture = Fixture::shared();
+    let bucket = &fixture.address;
+    fixture.cluster.sh(&format!("bucket delete {bucket}"));
     fixture
         .cluster
-        .sh("bucket create -g --layout obs s3v/bucket");
+        .sh(&format!("bucket create -g --layout obs {bucket}"));
     fixture.put("a", b"old");
     crash(&fixture, &["a", "b"], &["c", "d", "e"]);
     await_drafts(&fixture, "a b c* d* e*");
-    fixture.cluster.sh("key rename s3v/bucket c moved");
+    fixture.cluster.sh(&format!("key rename {bucket} c moved"));
     for key in ["a", "b", "moved"] {
         assert_eq!(fixture.call("DELETE", key, b"").status, 204);
     }
@@ -225,7 +233,7 @@ fn a_deletion_in_a_gdpr_bucket_erases_the_drafts_of_its_key() {
 
 #[test]
 fn no_call_of_a_reader_publishes_an_abandoned_edit() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     let at = |key| fixture.root().join(key);
     fixture.put("dir/table", b"old");
     let reader = File::open(at("dir/table")).unwrap();
@@ -248,7 +256,7 @@ fn no_call_of_a_reader_publishes_an_abandoned_edit() {
 
 #[test]
 fn s3_keeps_the_object_over_which_an_abandoned_file_is_renamed() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     let at = |key| fixture.root().join(key);
     crash(&fixture, &["a", "b", "c", "d"], &[]);
     await_drafts(&fixture, "a b c d");
@@ -272,19 +280,24 @@ fn s3_keeps_the_object_over_which_an_abandoned_file_is_renamed() {
 
 #[test]
 fn undelete_keeps_a_removed_draft_and_one_that_an_abandoned_file_replaces() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
+    let bucket = &fixture.address;
     let at = |key| fixture.root().join(key);
-    fixture.cluster.sh("bucket update s3v/bucket --undelete 1d");
+    fixture
+        .cluster
+        .sh(&format!("bucket update {bucket} --undelete 1d"));
     fixture.put("log", b"old");
     crash(&fixture, &["log", "source"], &[]);
     await_drafts(&fixture, "log source");
     fs::remove_file(at("log")).unwrap();
-    fixture.cluster.succeed(&["undelete", "/s3v/bucket/log"]);
+    fixture
+        .cluster
+        .succeed(&["undelete", &format!("/{bucket}/log")]);
     assert_eq!(fixture.get("log").unwrap(), b"oldnew");
 
     let writer = append(&at("log"), "er");
     let other = fixture.cluster.mount_again();
-    let shown = fs::read(other.path().join("s3v/bucket/log"));
+    let shown = fs::read(fixture.root_in(&other).join("log"));
     assert_eq!(shown.unwrap(), b"oldnewer");
     fs::rename(at("source"), at("log")).unwrap();
     drop(writer);
@@ -294,18 +307,19 @@ fn undelete_keeps_a_removed_draft_and_one_that_an_abandoned_file_replaces() {
     await_drafts(&fixture, "log*");
     fixture
         .cluster
-        .sh("draft recover s3v/bucket/log --to log.1");
+        .sh(&format!("draft recover {bucket}/log --to log.1"));
     assert_eq!(fixture.get("log.1").unwrap(), b"oldnewer");
     fixture
         .cluster
-        .succeed(&["admin", "fsck", "--deep", "/s3v/bucket"]);
+        .succeed(&["admin", "fsck", "--deep", &format!("/{bucket}")]);
 }
 
 #[test]
 fn a_recursive_deletion_of_the_bucket_removes_files_that_are_being_written() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
+    let bucket = &fixture.address;
     fixture.put("a/b/old", b"old");
     let _open = ["new", "a/b/new", "a/b/old"].map(|key| append(&fixture.root().join(key), "new"));
-    fixture.cluster.sh("bucket delete -r -y s3v/bucket");
+    fixture.cluster.sh(&format!("bucket delete -r -y {bucket}"));
     assert!(!fixture.root().exists());
 }

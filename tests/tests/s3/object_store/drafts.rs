@@ -35,7 +35,7 @@ pub(super) fn enable_versions(fixture: &Fixture) {
     assert_eq!(
         fixture
             .s3
-            .call_with_query("PUT", ("/bucket", &[("versioning", "")]), body)
+            .call_with_query("PUT", (&fixture.bucket_path(), &[("versioning", "")]), body)
             .status,
         200
     );
@@ -43,9 +43,9 @@ pub(super) fn enable_versions(fixture: &Fixture) {
 
 #[test]
 fn two_mounts_share_appends_saves_locks_and_exclusive_names() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     let second = fixture.cluster.mount_again();
-    let roots = [fixture.root(), second.path().join("s3v/bucket")];
+    let roots = [fixture.root(), fixture.root_in(&second)];
     let saved = bytes(1, 100_000);
     thread::scope(|scope| {
         for root in &roots {
@@ -66,10 +66,11 @@ fn two_mounts_share_appends_saves_locks_and_exclusive_names() {
         errno(File::create_new(roots[1].join("lock"))),
         Errno::EEXIST
     );
-    let claim =
-        fixture
-            .s3
-            .call_with_headers(("PUT", "/bucket/lock", &[]), &[("if-none-match", "*")], b"");
+    let claim = fixture.s3.call_with_headers(
+        ("PUT", &fixture.path("lock"), &[]),
+        &[("if-none-match", "*")],
+        b"",
+    );
     assert_eq!(claim.status, 409, "{}", claim.text);
     for _ in 0..3 {
         assert!(
@@ -85,10 +86,11 @@ fn two_mounts_share_appends_saves_locks_and_exclusive_names() {
 
 #[test]
 fn a_sync_of_the_mount_publishes_open_files_and_a_crash_leaves_the_objects() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
+    let bucket = &fixture.address;
     fixture.put("emptied/key", b"");
     let second = fixture.cluster.mount_again();
-    let (here, there) = (fixture.root(), second.path().join("s3v/bucket"));
+    let (here, there) = (fixture.root(), fixture.root_in(&second));
     let mut log = append(&there.join("log"), "synced");
     File::open(second.path()).unwrap().sync_all().unwrap();
     assert_eq!(fixture.get("log").unwrap(), b"synced");
@@ -111,13 +113,13 @@ fn a_sync_of_the_mount_publishes_open_files_and_a_crash_leaves_the_objects() {
     });
     assert_eq!(fixture.get("log").unwrap(), b"synced");
     let info: serde_json::Value =
-        serde_json::from_str(&fixture.cluster.sh("bucket info s3v/bucket")).unwrap();
+        serde_json::from_str(&fixture.cluster.sh(&format!("bucket info {bucket}"))).unwrap();
     assert_eq!(info["usedNamespace"], 2);
 }
 
 #[test]
 fn saves_in_a_versioned_bucket_are_batched_and_leave_no_temporary_names() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     enable_versions(&fixture);
     let at = |name: &str| fixture.root().join(name);
     let requests = || fixture.cluster.om_requests("Rename");
@@ -129,7 +131,9 @@ fn saves_in_a_versioned_bucket_are_batched_and_leave_no_temporary_names() {
     }
     let listed = |prefix: &str, tag: &str| {
         let query = [("prefix", prefix), ("versions", "")];
-        let page = fixture.s3.call_with_query("GET", ("/bucket", &query), b"");
+        let page = fixture
+            .s3
+            .call_with_query("GET", (&fixture.bucket_path(), &query), b"");
         let values = page.text.split(tag).skip(1);
         HashSet::<String>::from_iter(values.map(|it| it.split('<').next().unwrap().to_owned()))
     };
@@ -146,7 +150,7 @@ fn saves_in_a_versioned_bucket_are_batched_and_leave_no_temporary_names() {
 
 #[test]
 fn an_object_keeps_its_version_id_and_its_etag_while_a_mount_edits_it() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     enable_versions(&fixture);
     let path = fixture.root().join("log");
     fixture.put("log", b"1");
@@ -159,7 +163,7 @@ fn an_object_keeps_its_version_id_and_its_etag_while_a_mount_edits_it() {
     let version = |id: &str| {
         fixture
             .s3
-            .call_with_query("GET", ("/bucket/log", &[("versionId", id)]), b"")
+            .call_with_query("GET", (&fixture.path("log"), &[("versionId", id)]), b"")
             .body
     };
     let (old, mut file) = (identity(), append(&path, "3"));
@@ -180,7 +184,7 @@ fn an_object_keeps_its_version_id_and_its_etag_while_a_mount_edits_it() {
 
 #[test]
 fn a_download_outlasts_the_save_of_its_object_in_a_mount() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     // The hole puts the end beyond the first page of the extent map.
     run(
         &fixture.root(),
@@ -196,7 +200,7 @@ fn a_download_outlasts_the_save_of_its_object_in_a_mount() {
             "sh",
             "key",
             "cat",
-            "s3v/bucket/big",
+            &format!("{}/big", fixture.address),
         ])
         .stdout(Stdio::piped())
         .spawn()
@@ -217,7 +221,7 @@ fn a_download_outlasts_the_save_of_its_object_in_a_mount() {
 
 #[test]
 fn a_link_is_a_copy_that_never_replaces_a_name() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     let at = |name: &str| fixture.root().join(name);
     let _open = append(&at("first"), "first");
     fs::write(at("second"), "second").unwrap();
@@ -233,12 +237,12 @@ fn a_link_is_a_copy_that_never_replaces_a_name() {
 
 #[test]
 fn a_second_read_needs_no_request_and_implied_directories_follow_their_bucket() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     for n in 0..20 {
         fixture.put(&format!("set/images/{n}"), &bytes(n, 20_000));
     }
     let second = fixture.cluster.mount_again();
-    let roots = [fixture.root(), second.path().join("s3v/bucket")];
+    let roots = [fixture.root(), fixture.root_in(&second)];
     let requests = || {
         [
             "Lookup",
@@ -274,19 +278,19 @@ fn a_second_read_needs_no_request_and_implied_directories_follow_their_bucket() 
 
 #[test]
 fn the_rename_of_a_file_that_another_mount_writes_never_leaves_its_target_without_an_object() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     let second = fixture.cluster.mount_again();
     fixture.put("good", b"old");
-    let _open = append(&second.path().join("s3v/bucket/next"), "new");
+    let _open = append(&fixture.root_in(&second).join("next"), "new");
     fs::rename(fixture.root().join("next"), fixture.root().join("good")).unwrap();
     assert_eq!(fixture.get("good").unwrap(), b"new");
 }
 
 #[test]
 fn fsync_publishes_the_writes_of_another_mount() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     let second = fixture.cluster.mount_again();
-    let mut writer = append(&second.path().join("s3v/bucket/log"), "line");
+    let mut writer = append(&fixture.root_in(&second).join("log"), "line");
     let reader = File::open(fixture.root().join("log")).unwrap();
     reader.sync_all().unwrap();
     assert_eq!(fixture.get("log").unwrap(), b"line");
@@ -297,14 +301,14 @@ fn fsync_publishes_the_writes_of_another_mount() {
 
 #[test]
 fn git_clones_a_repository_within_the_bucket() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     let script = "git init -q a; git -C a -c user.name=n -c user.email=n@example.org commit -q --allow-empty -m first; git clone -q a b; git -C b log --format=%s";
     assert_eq!(run(&fixture.root(), "sh", &["-ec", script]).trim(), "first");
 }
 
 #[test]
 fn a_working_directory_is_stale_once_another_mount_gives_its_path_to_a_new_one() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     let second = fixture.cluster.mount_again();
     fixture.put("implied/file", b"");
     fixture.put("uploaded/file", b"");
@@ -322,7 +326,7 @@ fn a_working_directory_is_stale_once_another_mount_gives_its_path_to_a_new_one()
         replaced queued 'rmdir queued; mkdir queued'
         replaced empty 'mv -T older empty'
         cd $here/uploaded; chmod 700 $0/uploaded; rm file"#;
-    let there = second.path().join("s3v/bucket");
+    let there = fixture.root_in(&second);
     run(
         &fixture.root(),
         "env",
@@ -332,11 +336,11 @@ fn a_working_directory_is_stale_once_another_mount_gives_its_path_to_a_new_one()
 
 #[test]
 fn the_rename_of_a_directory_does_not_bring_back_a_target_that_another_mount_has_moved() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     let second = fixture.cluster.mount_again();
     for round in 0..30 {
         let [here, there] =
-            [fixture.root(), second.path().join("s3v/bucket")].map(|it| it.join(round.to_string()));
+            [fixture.root(), fixture.root_in(&second)].map(|it| it.join(round.to_string()));
         fs::create_dir_all(here.join("target")).unwrap();
         fs::create_dir(here.join("source")).unwrap();
         assert!(there.join("target").exists());

@@ -99,7 +99,7 @@ fn a_file_can_be_edited_and_read_before_it_is_published() {
 
 #[test]
 fn open_files_follow_the_rename_of_their_directory() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     let at = |name: &str| fixture.root().join(name);
     for key in ["tmp/deep/old", "tmp-sibling", "full/key"] {
         fixture.put(key, b"old");
@@ -147,9 +147,9 @@ fn directories_stay_correct_across_listings_renames_and_removals() {
 
 #[test]
 fn names_are_cached_until_another_client_changes_them() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     let second = fixture.cluster.mount_again();
-    let stat = |name: &str| fs::metadata(second.path().join("s3v/bucket").join(name)).ok();
+    let stat = |name: &str| fs::metadata(fixture.root_in(&second).join(name)).ok();
     let sizes = || ["a", "a/b/file"].map(|name| stat(name).map(|it| it.len()));
     let requests =
         || ["ListObjects", "Lookup", "GetAttr"].map(|op| fixture.cluster.om_requests(op));
@@ -183,14 +183,15 @@ fn names_are_cached_until_another_client_changes_them() {
 
 #[test]
 fn each_save_makes_one_version_and_leaves_locked_ones_intact() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     fixture.put("early", b"1");
     fixture.put("in/early", b"1");
     let configure = |setting, body: &str| {
-        let response =
-            fixture
-                .s3
-                .call_with_query("PUT", ("/bucket", &[(setting, "")]), body.as_bytes());
+        let response = fixture.s3.call_with_query(
+            "PUT",
+            (&fixture.bucket_path(), &[(setting, "")]),
+            body.as_bytes(),
+        );
         assert_eq!(response.status, 200, "{}", response.text);
     };
     configure(
@@ -222,7 +223,7 @@ fn each_save_makes_one_version_and_leaves_locked_ones_intact() {
         let query = [("prefix", key), ("versions", "")];
         let text = fixture
             .s3
-            .call_with_query("GET", ("/bucket", &query), b"")
+            .call_with_query("GET", (&fixture.bucket_path(), &query), b"")
             .text;
         let found: Vec<_> = text
             .split("<Size>")

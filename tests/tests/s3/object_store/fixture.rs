@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use ozone_tests::cluster::SecondMount;
 use ozone_tests::s3::{Request, Response, S3};
 use ozone_tests::shell::run;
 use ozone_tests::{Cluster, ClusterOptions};
@@ -11,25 +12,55 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 pub(crate) struct Fixture {
     pub(crate) cluster: Cluster,
     pub(crate) s3: S3,
+    /// `s3v/` and the name of the bucket.
+    pub(crate) address: String,
 }
 
 impl Fixture {
-    /// A cluster with the bucket `s3v/bucket`, an object store.
+    /// An object store on a shared cluster.
+    pub(crate) fn shared() -> Self {
+        Self::on(Cluster::shared())
+    }
+
+    /// A cluster of its own with the bucket `s3v/bucket`, an object store.
     pub(crate) fn start() -> Self {
         let cluster = Cluster::start(ClusterOptions::default());
         cluster.sh("volume create s3v");
-        cluster.sh("bucket create --layout obs s3v/bucket");
-        let s3 = S3::of(&cluster, "bilbo");
-        Self { cluster, s3 }
+        Self::on(cluster)
+    }
+
+    fn on(cluster: Cluster) -> Self {
+        let address = format!("s3v/{}", cluster.unique("bucket"));
+        cluster.sh(&format!("bucket create --layout obs {address}"));
+        let s3 = S3::of(&cluster, &cluster.unique("bilbo"));
+        Self {
+            cluster,
+            s3,
+            address,
+        }
     }
 
     pub(crate) fn root(&self) -> PathBuf {
-        self.cluster.mountpoint().join("s3v/bucket")
+        self.cluster.mountpoint().join(&self.address)
+    }
+
+    /// Returns the path of the bucket in a further mount.
+    pub(crate) fn root_in(&self, mount: &SecondMount) -> PathBuf {
+        mount.path().join(&self.address)
+    }
+
+    /// Returns the path of the bucket in a request.
+    pub(crate) fn bucket_path(&self) -> String {
+        format!("/{}", self.cluster.unique("bucket"))
+    }
+
+    /// Returns the path of a key in a request.
+    pub(crate) fn path(&self, key: &str) -> String {
+        format!("{}/{}", self.bucket_path(), escape(key))
     }
 
     pub(crate) fn call(&self, method: &'static str, key: &str, body: &[u8]) -> Response {
-        self.s3
-            .call(method, &format!("/bucket/{}", escape(key)), body)
+        self.s3.call(method, &self.path(key), body)
     }
 
     pub(crate) fn put(&self, key: &str, body: &[u8]) {
@@ -50,7 +81,7 @@ impl Fixture {
     pub(crate) fn list(&self, query: &[(&str, &str)]) -> Vec<String> {
         let mut request = Request {
             method: "GET",
-            path: "/bucket".to_owned(),
+            path: self.bucket_path(),
             query: query
                 .iter()
                 .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))

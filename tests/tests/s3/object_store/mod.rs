@@ -42,7 +42,7 @@ const KEYS: &[&str] = &[
 
 #[test]
 fn keys_are_not_normalised_as_paths() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     for key in KEYS {
         fixture.put(key, key.as_bytes());
     }
@@ -69,7 +69,13 @@ fn keys_are_not_normalised_as_paths() {
         assert_eq!(fixture.call("DELETE", key, b"").status, 204, "{key:?}");
     }
     assert!(fixture.list(&[("list-type", "2")]).is_empty());
-    assert_eq!(fixture.s3.call("DELETE", "/bucket", b"").status, 204);
+    assert_eq!(
+        fixture
+            .s3
+            .call("DELETE", &fixture.bucket_path(), b"")
+            .status,
+        204
+    );
 }
 
 #[test]
@@ -164,15 +170,20 @@ fn keys_survive_kill_9() {
 
 #[test]
 fn an_object_store_snapshot_is_readable_and_immutable() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
+    let bucket = &fixture.address;
     let root = fixture.root();
     for key in ["a", "a//b", "dir/file", "gone"] {
         fixture.put(key, key.as_bytes());
     }
-    fixture.cluster.sh("snapshot create s3v/bucket snap1");
+    fixture
+        .cluster
+        .sh(&format!("snapshot create {bucket} snap1"));
     fixture.put("dir/file", b"changed");
     fixture.call("DELETE", "gone", b"");
-    fixture.cluster.sh("snapshot create s3v/bucket snap2");
+    fixture
+        .cluster
+        .sh(&format!("snapshot create {bucket} snap2"));
     let snapshot_dir = root.join(".snapshot/snap1");
     assert_eq!(
         walk(&root.join(".snapshot"))
@@ -202,15 +213,17 @@ fn an_object_store_snapshot_is_readable_and_immutable() {
     let cat = |key: &str| {
         fixture
             .cluster
-            .sh(&format!("key cat s3v/bucket/.snapshot/snap1/{key}"))
+            .sh(&format!("key cat {bucket}/.snapshot/snap1/{key}"))
     };
     assert_eq!(cat("a//b"), "a//b");
     assert_eq!(cat("gone"), "gone");
-    fixture.cluster.sh("snapshot diff s3v/bucket snap1 snap2");
+    fixture
+        .cluster
+        .sh(&format!("snapshot diff {bucket} snap1 snap2"));
     let report = || {
         fixture
             .cluster
-            .sh("snapshot diff s3v/bucket snap1 snap2 -r")
+            .sh(&format!("snapshot diff {bucket} snap1 snap2 -r"))
     };
     let report = wait_for(Duration::from_secs(120), || {
         let text = report();
@@ -228,33 +241,40 @@ fn an_object_store_snapshot_is_readable_and_immutable() {
 
 #[test]
 fn ozone_sh_supports_the_layout_and_ozone_fs_rejects_it() {
-    let fixture = Fixture::start();
-    let info = fixture.cluster.sh("bucket info s3v/bucket");
+    let fixture = Fixture::shared();
+    let bucket = &fixture.address;
+    let info = fixture.cluster.sh(&format!("bucket info {bucket}"));
     assert!(
         info.contains(r#""bucketLayout" : "OBJECT_STORE""#),
         "{info}"
     );
     fixture.put("a//b", b"x");
-    let list = fixture.cluster.sh("key list s3v/bucket");
+    let list = fixture.cluster.sh(&format!("key list {bucket}"));
     assert!(list.contains(r#""name" : "a//b""#), "{list}");
-    fixture.cluster.sh("key rename s3v/bucket a//b c");
+    fixture.cluster.sh(&format!("key rename {bucket} a//b c"));
     assert_eq!(fixture.get("c").as_deref(), Some(&b"x"[..]));
-    let output = fixture.cluster.ozone(&["fs", "-ls", "/s3v/bucket"]);
+    let output = fixture.cluster.ozone(&["fs", "-ls", &format!("/{bucket}")]);
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(
         !output.status.success() && stderr.contains("OBJECT_STORE"),
         "{stderr}"
     );
-    fixture.cluster.sh("bucket create -l LEGACY s3v/legacy");
+    let legacy = fixture.cluster.unique("legacy");
+    fixture
+        .cluster
+        .sh(&format!("bucket create -l LEGACY s3v/{legacy}"));
     assert!(
         fixture
             .cluster
-            .sh("bucket info s3v/legacy")
+            .sh(&format!("bucket info s3v/{legacy}"))
             .contains("LEGACY")
     );
     for key in ["a/", "a/b", "a"] {
         fixture.put(key, b"");
     }
-    fixture.cluster.sh("bucket delete -r -y s3v/bucket");
-    assert_eq!(fixture.s3.call("HEAD", "/bucket", b"").status, 404);
+    fixture.cluster.sh(&format!("bucket delete -r -y {bucket}"));
+    assert_eq!(
+        fixture.s3.call("HEAD", &fixture.bucket_path(), b"").status,
+        404
+    );
 }

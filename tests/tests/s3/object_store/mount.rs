@@ -17,7 +17,7 @@ use super::fixture::{Fixture, walk};
 
 #[test]
 fn the_mount_shows_the_keys_that_are_paths_and_hides_the_others() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     for key in KEYS {
         fixture.put(key, key.as_bytes());
     }
@@ -51,7 +51,7 @@ fn the_mount_shows_the_keys_that_are_paths_and_hides_the_others() {
     assert_eq!(errno(fs::metadata(root.join("nothing"))), Errno::ENOENT);
     let second = fixture.cluster.mount_again();
     let ino = |root: &Path| fs::metadata(root.join("a/b")).unwrap().ino();
-    assert_eq!(ino(&root), ino(&second.path().join("s3v/bucket")));
+    assert_eq!(ino(&root), ino(&fixture.root_in(&second)));
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn a_large_directory_lists_each_name_once() {
 
 #[test]
 fn a_file_is_published_at_close_and_not_before() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     let root = fixture.root();
     for size in [0, 5, (16 << 10) + 1, 5 << 20] {
         let (old, new) = (bytes(1, size), bytes(2, size));
@@ -108,7 +108,7 @@ fn a_file_is_published_at_close_and_not_before() {
 
 #[test]
 fn a_child_that_closes_an_inherited_descriptor_publishes_nothing() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     fixture.put("replaced", b"old");
     for key in ["new", "replaced"] {
         let before = fixture.get(key);
@@ -127,7 +127,7 @@ fn a_child_that_closes_an_inherited_descriptor_publishes_nothing() {
 
 #[test]
 fn any_thread_of_the_writing_process_publishes_at_close() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     let path = fixture.root().join("file");
     let writer = thread::spawn(move || {
         let mut file = File::create(path).unwrap();
@@ -142,7 +142,7 @@ fn any_thread_of_the_writing_process_publishes_at_close() {
 
 #[test]
 fn a_child_that_writes_truncates_or_syncs_publishes() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     for (call, expected) in [
         ("write(1, b' child')", "parent child"),
         ("ftruncate(1, 0)", ""),
@@ -161,7 +161,7 @@ fn a_child_that_writes_truncates_or_syncs_publishes() {
 
 #[test]
 fn a_redirection_is_published_when_the_shell_returns() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     for shell in ["bash", "sh"] {
         for (script, expected) in [
             ("/bin/echo a > f", "a\n"),
@@ -180,7 +180,7 @@ fn a_redirection_is_published_when_the_shell_returns() {
 
 #[test]
 fn shell_redirection_append_and_copy_work() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     let root = fixture.root();
     let script = "
         set -e
@@ -221,7 +221,7 @@ fn shell_redirection_append_and_copy_work() {
 
 #[test]
 fn unsupported_operations_return_specific_errors() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     let root = fixture.root();
     fs::write(root.join("file"), "0123456789").unwrap();
     fs::create_dir(root.join("dir")).unwrap();
@@ -311,7 +311,7 @@ fn sent(file: &File) -> String {
 
 #[test]
 fn the_writer_that_replaces_an_object_sees_its_own_size_and_keeps_its_own_time() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
     fixture.put("key", &[1; 1000]);
     let path = fixture.root().join("key");
     let mut file = OpenOptions::new()

@@ -17,7 +17,7 @@ fn mount(fixture: &Fixture) -> SecondMount {
         .arg(fixture.cluster.om_address())
         .arg(dir.path());
     command.args(["-o", "allow_other"]);
-    SecondMount::spawn(command, dir)
+    fixture.cluster.adopt(SecondMount::spawn(command, dir))
 }
 
 /// Returns the start of a command line that runs in the mount's namespace.
@@ -27,9 +27,10 @@ fn inside(mount: &SecondMount) -> String {
 
 #[test]
 fn the_close_of_the_writer_publishes_and_that_of_its_child_does_not() {
-    let fixture = Fixture::start();
+    let fixture = Fixture::shared();
+    let bucket = &fixture.address;
     let mount = mount(&fixture);
-    let root = mount.path().join("s3v/bucket");
+    let root = fixture.root_in(&mount);
     fixture.put("file", b"old");
     let mut file = File::create(root.join("file")).unwrap();
     assert!(Command::new("true").status().unwrap().success());
@@ -50,7 +51,7 @@ fn the_close_of_the_writer_publishes_and_that_of_its_child_does_not() {
 
     fixture.put("inner", b"old");
     let show = format!(
-        "os.system('{} --set ozone.om.address={} sh key cat s3v/bucket/inner')",
+        "os.system('{} --set ozone.om.address={} sh key cat {bucket}/inner')",
         binary().display(),
         fixture.cluster.om_address()
     );
@@ -63,8 +64,11 @@ fn the_close_of_the_writer_publishes_and_that_of_its_child_does_not() {
 
 #[test]
 fn a_new_acl_keeps_set_group_id_for_members_and_takes_it_from_the_programs_of_others() {
-    let fixture = Fixture::start();
-    fixture.cluster.sh("bucket create --layout fso s3v/tree");
+    let fixture = Fixture::shared();
+    let tree = format!("s3v/{}", fixture.cluster.unique("tree"));
+    fixture
+        .cluster
+        .sh(&format!("bucket create --layout fso {tree}"));
     let mount = mount(&fixture);
     let (inside, outside) = (&*inside(&mount), "");
     for (namespace, group, create, expected) in [
@@ -78,7 +82,7 @@ fn a_new_acl_keeps_set_group_id_for_members_and_takes_it_from_the_programs_of_ot
              {namespace} setpriv --reuid games --regid games --groups {group} setfacl -m u:man:rx it
              stat -c %a it; rm -r it"
         );
-        let mode = run(&mount.path().join("s3v/tree"), "sh", &["-ec", &script]);
+        let mode = run(&mount.path().join(&tree), "sh", &["-ec", &script]);
         assert_eq!(mode.trim(), expected, "{script}");
     }
 }

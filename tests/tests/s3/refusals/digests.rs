@@ -13,13 +13,13 @@ const TAGS_CRC32: &str = "5y4GWw==";
 #[test]
 fn an_xml_body_with_a_wrong_digest_has_no_effect() {
     let store = store("documents");
-    store.put("/documents/doomed", b"then");
+    store.put("doomed", b"then");
     let delete = |name, value| {
-        let target = ("POST", "/documents", &[("delete", "")][..]);
+        let target = ("POST", "", &[("delete", "")][..]);
         store.call(target, &[(name, value)], DELETE)
     };
     let tag = |name, value| {
-        let target = ("PUT", "/documents/doomed", &[("tagging", "")][..]);
+        let target = ("PUT", "doomed", &[("tagging", "")][..]);
         store.call(target, &[(name, value)], TAGS)
     };
     for (name, value) in [
@@ -31,10 +31,10 @@ fn an_xml_body_with_a_wrong_digest_has_no_effect() {
         refused(&tag(name, value), 400, "BadDigest");
     }
     refused(&delete("content-md5", "x"), 400, "InvalidDigest");
-    store.assert_content("/documents/doomed", b"then");
-    let head = store.s3.call("HEAD", "/documents/doomed", b"");
+    store.assert_content("doomed", b"then");
+    let head = store.call(("HEAD", "doomed", &[]), &[], b"");
     assert_eq!(head.header("x-amz-tagging-count"), None);
-    let created = store.call(
+    let created = store.s3.call_with_headers(
         ("PUT", "/undocumented", &[]),
         &[("content-md5", DELETE_MD5)],
         b"",
@@ -43,15 +43,15 @@ fn an_xml_body_with_a_wrong_digest_has_no_effect() {
     assert_eq!(store.s3.call("HEAD", "/undocumented", b"").status, 404);
 
     assert_eq!(tag("x-amz-checksum-crc32", TAGS_CRC32).status, 200);
-    let head = store.s3.call("HEAD", "/documents/doomed", b"");
+    let head = store.call(("HEAD", "doomed", &[]), &[], b"");
     assert_eq!(head.header("x-amz-tagging-count"), Some("1"));
     let right = [
         ("content-md5", DELETE_MD5),
         ("x-amz-checksum-crc32", DELETE_CRC32),
     ];
-    let deleted = store.call(("POST", "/documents", &[("delete", "")]), &right, DELETE);
+    let deleted = store.call(("POST", "", &[("delete", "")]), &right, DELETE);
     assert_eq!(deleted.element("Key"), "doomed", "{}", deleted.text);
-    store.assert_absent("/documents/doomed");
+    store.assert_absent("doomed");
 }
 
 /// An upload of one part, `hello`.
@@ -63,10 +63,10 @@ struct Upload<'a> {
 
 impl<'a> Upload<'a> {
     fn new(store: &'a Store) -> Self {
-        let id = store.begin("/whole/key");
+        let id = store.begin("key");
         let query = [("partNumber", "1"), ("uploadId", id.as_str())];
         let sum = [("x-amz-checksum-crc32", "NhCmhg==")];
-        let part = store.call(("PUT", "/whole/key", &query), &sum, b"hello");
+        let part = store.call(("PUT", "key", &query), &sum, b"hello");
         let etag = part.header("etag").unwrap().replace('"', "");
         Self { store, id, etag }
     }
@@ -79,7 +79,7 @@ impl<'a> Upload<'a> {
              <PartNumber>1</PartNumber></Part></CompleteMultipartUpload>"
         );
         let query = [("uploadId", self.id.as_str())];
-        let target = ("POST", "/whole/key", &query[..]);
+        let target = ("POST", "key", &query[..]);
         self.store.call(target, headers, list.as_bytes())
     }
 }
@@ -95,10 +95,10 @@ fn whole_object_multipart_headers_are_verified() {
     refused(&sum, 400, "BadDigest");
     let document = upload.complete(&[("content-md5", DELETE_MD5)]);
     refused(&document, 400, "BadDigest");
-    store.assert_absent("/whole/key");
+    store.assert_absent("key");
     let done = size("5");
     assert_eq!(done.status, 200, "{}", done.text);
-    store.assert_content("/whole/key", b"hello");
+    store.assert_content("key", b"hello");
     // Per-part checksums in the list are accepted.
     let again = Upload::new(&store).complete(&[]);
     assert_eq!(again.status, 200, "{}", again.text);

@@ -4,16 +4,16 @@ use ozone_tests::s3::Response;
 
 use super::{Pairs, Store, refused, store};
 
-fn read(store: &Store, method: &'static str, path: &str, headers: Pairs<'_>) -> Response {
-    store.call((method, path, &[]), headers, b"")
+fn read(store: &Store, method: &'static str, key: &str, headers: Pairs<'_>) -> Response {
+    store.call((method, key, &[]), headers, b"")
 }
 
 #[test]
 fn any_range_of_an_empty_object_is_unsatisfiable() {
     let store = store("empty");
-    store.put("/empty/key", b"");
-    store.put("/empty/dir/", b"");
-    for key in ["/empty/key", "/empty/dir/"] {
+    store.put("key", b"");
+    store.put("dir/", b"");
+    for key in ["key", "dir/"] {
         for range in ["bytes=-5", "bytes=0-", "bytes=0-0"] {
             let got = read(&store, "GET", key, &[("range", range)]);
             refused(&got, 416, "InvalidRange");
@@ -27,9 +27,9 @@ fn any_range_of_an_empty_object_is_unsatisfiable() {
 #[test]
 fn valid_ranges_are_served_and_malformed_ranges_are_ignored() {
     let store = store("ranges");
-    store.put("/ranges/key", b"0123456789");
+    store.put("key", b"0123456789");
     for range in ["bytes=5-2", "bytes=0-1,3-4", "items=0-1", "bytes=abc"] {
-        let got = read(&store, "GET", "/ranges/key", &[("range", range)]);
+        let got = read(&store, "GET", "key", &[("range", range)]);
         assert_eq!(
             (got.status, &*got.body),
             (200, &b"0123456789"[..]),
@@ -42,9 +42,9 @@ fn valid_ranges_are_served_and_malformed_ranges_are_ignored() {
         ("bytes=-3", b"789", "bytes 7-9/10"),
         ("bytes=8-99", b"89", "bytes 8-9/10"),
     ] {
-        let got = read(&store, "GET", "/ranges/key", &[("range", range)]);
+        let got = read(&store, "GET", "key", &[("range", range)]);
         assert_eq!((got.status, &*got.body), (206, bytes), "{range}");
-        let head = read(&store, "HEAD", "/ranges/key", &[("range", range)]);
+        let head = read(&store, "HEAD", "key", &[("range", range)]);
         for response in [&got, &head] {
             assert_eq!(response.status, 206, "{range}");
             assert_eq!(response.header("content-range"), Some(content_range));
@@ -52,25 +52,25 @@ fn valid_ranges_are_served_and_malformed_ranges_are_ignored() {
             assert_eq!(response.header("content-length"), Some(&*length));
         }
     }
-    let beyond = read(&store, "GET", "/ranges/key", &[("range", "bytes=10-")]);
+    let beyond = read(&store, "GET", "key", &[("range", "bytes=10-")]);
     refused(&beyond, 416, "InvalidRange");
     let etag = etag_of(&store);
     for (of, status) in [(etag.as_str(), 206), ("\"abc\"", 200), ("garbage", 200)] {
         let headers = [("range", "bytes=0-1"), ("if-range", of)];
-        assert_eq!(read(&store, "GET", "/ranges/key", &headers).status, status);
+        assert_eq!(read(&store, "GET", "key", &headers).status, status);
     }
 }
 
 fn etag_of(store: &Store) -> String {
-    let head = read(store, "HEAD", "/ranges/key", &[]);
+    let head = read(store, "HEAD", "key", &[]);
     head.header("etag").unwrap().to_owned()
 }
 
 #[test]
 fn preconditions_accept_etag_lists_and_ignore_invalid_dates() {
     let store = store("weighed");
-    store.put("/weighed/key", b"hello");
-    let of = |name, value| read(&store, "GET", "/weighed/key", &[(name, value)]).status;
+    store.put("key", b"hello");
+    let of = |name, value| read(&store, "GET", "key", &[(name, value)]).status;
     // MD5 of "hello".
     let list = "\"abc\", \"5d41402abc4b2a76b9719d911017c592\"";
     assert_eq!(of("if-match", list), 200);
@@ -95,18 +95,18 @@ fn head_returns_the_same_headers_as_get() {
         ("x-amz-meta-colour", "=?UTF-8?B?Z3LDvG4=?="),
         ("x-amz-tagging", "a=b"),
     ];
-    let put = store.call(("PUT", "/headers/key", &[]), &headers, b"hello");
+    let put = store.call(("PUT", "key", &[]), &headers, b"hello");
     assert_eq!(put.status, 200, "{}", put.text);
     let replaced = [("response-content-type", "a/b")];
     for method in ["GET", "HEAD"] {
-        let response = read(&store, method, "/headers/key", &[]);
+        let response = read(&store, method, "key", &[]);
         for (name, value) in &headers[..4] {
             assert_eq!(response.header(name), Some(*value), "{method}");
         }
         assert_eq!(response.header("content-length"), Some("5"));
         assert_eq!(response.header("x-amz-tagging-count"), Some("1"));
         assert!(response.header("last-modified").unwrap().ends_with(" GMT"));
-        let response = store.call((method, "/headers/key", &replaced), &[], b"");
+        let response = store.call((method, "key", &replaced), &[], b"");
         assert_eq!(response.header("content-type"), Some("a/b"), "{method}");
     }
 }

@@ -3,7 +3,7 @@
 use ozone_tests::s3::{Request, Response, S3};
 use time::OffsetDateTime;
 
-use super::{assert_no_key, header, now, put, refused, shared, vault};
+use super::{header, now, put, refused, shared};
 
 const STREAMING: &str = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD";
 const STREAMING_TRAILER: &str = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER";
@@ -15,16 +15,16 @@ const CRC32: &str = "NhCmhg==";
 fn a_tampered_body_is_refused() {
     let vault = shared();
     let s3 = &vault.s3;
-    let mut request = put("/vault/body", b"promised");
+    let mut request = put(&vault.path("body"), b"promised");
     s3.sign(&mut request);
     request.body = b"another!".to_vec();
     refused(&s3.send(&request), 400, "XAmzContentSHA256Mismatch");
     // Large enough that data reaches the datanodes before the mismatch is detected.
-    let mut request = put("/vault/body", &vec![1; 3 << 20]);
+    let mut request = put(&vault.path("body"), &vec![1; 3 << 20]);
     s3.sign(&mut request);
     request.body[2 << 20] = 2;
     refused(&s3.send(&request), 400, "XAmzContentSHA256Mismatch");
-    assert_no_key(s3, "/vault/body");
+    vault.assert_no_key("body");
 }
 
 /// Encodes `pieces` as signed chunks, chained to the seed signature `before`.
@@ -58,15 +58,19 @@ fn streamed(s3: &S3, path: &str, pieces: &[&[u8]]) -> Request {
 fn every_chunk_of_a_streamed_body_is_verified() {
     let vault = shared();
     let s3 = &vault.s3;
-    let good = streamed(s3, "/vault/streamed-well", &[b"hello ", b"world", b""]);
+    let good = streamed(
+        s3,
+        &vault.path("streamed-well"),
+        &[b"hello ", b"world", b""],
+    );
     assert_eq!(s3.send(&good).status, 200);
     assert!(
-        s3.call("GET", "/vault/streamed-well", b"")
+        s3.call("GET", &vault.path("streamed-well"), b"")
             .text
             .ends_with("hello world")
     );
 
-    let request = streamed(s3, "/vault/streamed", &[b"hello ", b"world", b""]);
+    let request = streamed(s3, &vault.path("streamed"), &[b"hello ", b"world", b""]);
     let with = |change: &dyn Fn(&mut Vec<u8>)| {
         let mut request = request.clone();
         change(&mut request.body);
@@ -87,7 +91,7 @@ fn every_chunk_of_a_streamed_body_is_verified() {
         body.truncate(at);
     });
     refused(&cut, 400, "IncompleteBody");
-    assert_no_key(s3, "/vault/streamed");
+    vault.assert_no_key("streamed");
 }
 
 /// Sends a body of unsigned chunks, followed by trailers.
@@ -105,13 +109,13 @@ fn a_body_with_trailers_requires_signed_headers() {
     let vault = shared();
     let s3 = &vault.s3;
     let right = format!("x-amz-checksum-crc32:{CRC32}\r\n");
-    let good = send_with_trailers(s3, "/vault/trailed-well", UNSIGNED_TRAILER, &right);
+    let good = send_with_trailers(s3, &vault.path("trailed-well"), UNSIGNED_TRAILER, &right);
     assert_eq!(good.status, 200, "{}", good.text);
     let forger = S3 {
         secret: "0".repeat(64),
         ..s3.clone()
     };
-    let path = "/vault/trailed";
+    let path = &*vault.path("trailed");
     let forged = send_with_trailers(&forger, path, UNSIGNED_TRAILER, &right);
     refused(&forged, 403, "SignatureDoesNotMatch");
     // Unsigned chunks still require a signed request.
@@ -141,25 +145,25 @@ fn a_body_with_trailers_requires_signed_headers() {
         400,
         "InvalidRequest",
     );
-    assert_no_key(s3, path);
+    vault.assert_no_key("trailed");
 }
 
 #[test]
 fn an_interrupted_upload_creates_no_key() {
-    let vault = vault();
+    let vault = shared();
     let s3 = &vault.s3;
     for (size, sent) in [(100, 50), (8 << 20, 6 << 20)] {
-        let mut request = put("/vault/dropped", &vec![7; size]);
+        let mut request = put(&vault.path("dropped"), &vec![7; size]);
         s3.sign(&mut request);
         header(&mut request, "content-length", &size.to_string());
         request.body.truncate(sent);
         s3.send_and_disconnect(&request);
     }
-    assert_no_key(s3, "/vault/dropped");
+    vault.assert_no_key("dropped");
     // The next PUT of the key contains no data from the interrupted uploads.
-    assert_eq!(s3.call("PUT", "/vault/dropped", b"whole").status, 200);
+    assert_eq!(s3.call("PUT", &vault.path("dropped"), b"whole").status, 200);
     assert!(
-        s3.call("GET", "/vault/dropped", b"")
+        s3.call("GET", &vault.path("dropped"), b"")
             .text
             .ends_with("whole")
     );
@@ -170,7 +174,7 @@ fn only_signed_chunks_have_a_size_limit() {
     let vault = shared();
     let s3 = &vault.s3;
     let bytes = ozone_tests::content::bytes(1, 5_000_000);
-    let mut request = put("/vault/one-chunk", b"");
+    let mut request = put(&vault.path("one-chunk"), b"");
     let length = bytes.len().to_string();
     header(&mut request, "x-amz-decoded-content-length", &length);
     header(&mut request, "x-amz-trailer", "x-note");
@@ -179,9 +183,9 @@ fn only_signed_chunks_have_a_size_limit() {
     request.body = [head.as_bytes(), &bytes, b"\r\n0\r\nx-note:1\r\n\r\n"].concat();
     let put = s3.send(&request);
     assert_eq!(put.status, 200, "{}", put.text);
-    assert!(s3.call("GET", "/vault/one-chunk", b"").body == bytes);
+    assert!(s3.call("GET", &vault.path("one-chunk"), b"").body == bytes);
     // Signed chunks are buffered until they are verified, so their size is limited.
-    let mut request = streamed(s3, "/vault/huge-chunk", &[b"x", b""]);
+    let mut request = streamed(s3, &vault.path("huge-chunk"), &[b"x", b""]);
     request.body = format!("7fffffff;chunk-signature={}\r\nx", "0".repeat(64)).into_bytes();
     refused(&s3.send(&request), 400, "InvalidRequest");
 }

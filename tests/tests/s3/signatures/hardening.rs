@@ -9,9 +9,10 @@ use std::time::Duration;
 use ozone_tests::cluster::binary;
 use ozone_tests::content::{number, rng};
 use ozone_tests::s3::{Request, S3};
+use ozone_tests::{Cluster, ClusterOptions};
 use rand::RngExt;
 
-use super::{assert_no_key, get, header, put, refused, shared, vault};
+use super::{Vault, get, header, put, refused, shared};
 
 /// Endpoints that other stores have served without authentication.
 const ENDPOINTS: [&str; 18] = [
@@ -52,6 +53,7 @@ fn no_endpoint_is_served_without_a_signature() {
     let vault = shared();
     let s3 = &vault.s3;
     for path in ENDPOINTS {
+        let path = &*path.replace("bilbo", &s3.id);
         for method in ["GET", "POST", "PUT"] {
             let response = s3.send(&bare(method, path));
             match response.status {
@@ -74,7 +76,8 @@ fn no_endpoint_is_served_without_a_signature() {
 
 #[test]
 fn well_known_default_credentials_are_refused() {
-    let vault = shared();
+    // On a shared cluster, another test may have given a secret to one of these users.
+    let vault = Vault::on(Cluster::start(ClusterOptions::with_fso_buckets()));
     for (id, secret) in [
         ("minioadmin", "minioadmin"),
         ("rustfsadmin", "rustfsadmin"),
@@ -95,7 +98,7 @@ fn well_known_default_credentials_are_refused() {
             ..vault.s3.clone()
         };
         refused(
-            &guess.call("GET", "/vault/secret", b""),
+            &guess.call("GET", &vault.path("secret"), b""),
             403,
             "InvalidAccessKeyId",
         );
@@ -104,13 +107,14 @@ fn well_known_default_credentials_are_refused() {
 
 #[test]
 fn no_user_gets_sets_or_revokes_the_secret_of_another() {
-    let vault = vault();
+    let vault = shared();
     let om = format!("ozone.om.address={}", vault.cluster.om_address());
+    let (bilbo, frodo) = (&*vault.s3.id, &*vault.cluster.unique("frodo"));
     for arguments in [
-        &["getsecret", "-u", "bilbo"][..],
-        &["getsecret", "-u", "frodo"],
-        &["setsecret", "-u", "bilbo", "-s", "a known secret"],
-        &["revokesecret", "-u", "bilbo", "-y"],
+        &["getsecret", "-u", bilbo][..],
+        &["getsecret", "-u", frodo],
+        &["setsecret", "-u", bilbo, "-s", "a known secret"],
+        &["revokesecret", "-u", bilbo, "-y"],
     ] {
         let output = Command::new(binary())
             .args(["--set", &om, "s3"])
@@ -122,37 +126,34 @@ fn no_user_gets_sets_or_revokes_the_secret_of_another() {
         assert_eq!(output.status.code(), Some(255), "{arguments:?}: {stderr}");
         assert!(stderr.starts_with("PERMISSION_DENIED"), "{stderr}");
     }
-    assert_eq!(vault.s3.call("GET", "/vault/secret", b"").status, 200);
+    assert_eq!(vault.s3.call("GET", &vault.path("secret"), b"").status, 200);
 }
 
 #[test]
 fn non_s3_methods_are_refused() {
     let vault = shared();
-    let s3 = &vault.s3;
+    let (s3, secret) = (&vault.s3, &*vault.path("secret"));
     for method in ["PATCH", "TRACE", "PROPFIND", "MOVE", "COPY", "get"] {
-        refused(
-            &s3.send(&bare(method, "/vault/secret")),
-            403,
-            "AccessDenied",
-        );
-        let mut signed = bare(method, "/vault/secret");
+        refused(&s3.send(&bare(method, secret)), 403, "AccessDenied");
+        let mut signed = bare(method, secret);
         s3.sign(&mut signed);
         let response = s3.send(&signed);
         assert!(response.status >= 400, "{method}: {}", response.text);
         assert!(!response.text.contains("the ring"), "{method}");
     }
-    assert_no_key(s3, "/vault/none");
+    vault.assert_no_key("none");
 }
 
 #[test]
 fn proxy_headers_are_ignored() {
     let vault = shared();
-    let s3 = &vault.s3;
+    let (s3, secret) = (&vault.s3, &*vault.path("secret"));
+    let other = &*vault.path("other");
     let headers = [
         ("x-http-method-override", "DELETE"),
         ("x-method-override", "DELETE"),
-        ("x-original-url", "/vault/other"),
-        ("x-rewrite-url", "/vault/other"),
+        ("x-original-url", other),
+        ("x-rewrite-url", other),
         ("x-forwarded-for", "127.0.0.1"),
         ("x-forwarded-host", "elsewhere"),
         ("x-forwarded-proto", "https"),
@@ -161,35 +162,31 @@ fn proxy_headers_are_ignored() {
         ("x-remote-user", "root"),
     ];
     for (name, value) in headers {
-        let mut bare = bare("GET", "/vault/secret");
+        let mut bare = bare("GET", secret);
         header(&mut bare, name, value);
         refused(&s3.send(&bare), 403, "AccessDenied");
-        let mut signed = get("/vault/secret");
+        let mut signed = get(secret);
         s3.sign(&mut signed);
         header(&mut signed, name, value);
         assert!(s3.send(&signed).text.ends_with("the ring"), "{name}");
     }
     // The signature is bound to the host.
-    let mut signed = get("/vault/secret");
+    let mut signed = get(secret);
     s3.sign(&mut signed);
     let host = signed.headers.iter_mut().find(|(name, _)| name == "host");
     host.unwrap().1 = "elsewhere".to_owned();
     refused(&s3.send(&signed), 403, "SignatureDoesNotMatch");
-    assert!(
-        s3.call("GET", "/vault/secret", b"")
-            .text
-            .ends_with("the ring")
-    );
+    assert!(s3.call("GET", secret, b"").text.ends_with("the ring"));
 }
 
 #[test]
 fn cross_origin_requests_get_no_cors_headers() {
     let vault = shared();
-    let s3 = &vault.s3;
-    let mut cross_origin = get("/vault/secret");
+    let (s3, secret) = (&vault.s3, &*vault.path("secret"));
+    let mut cross_origin = get(secret);
     header(&mut cross_origin, "origin", "http://evil.example");
     s3.sign(&mut cross_origin);
-    let mut preflight = bare("OPTIONS", "/vault/secret");
+    let mut preflight = bare("OPTIONS", secret);
     header(&mut preflight, "origin", "http://evil.example");
     header(&mut preflight, "access-control-request-method", "PUT");
     for request in [cross_origin, preflight] {
@@ -202,7 +199,7 @@ fn cross_origin_requests_get_no_cors_headers() {
 fn error_responses_escape_markup() {
     let vault = shared();
     let s3 = &vault.s3;
-    let path = "/vault/%3Cscript%3Ealert%281%29";
+    let path = &*vault.path("%3Cscript%3Ealert%281%29");
     let response = s3.call("GET", path, b"");
     refused(&response, 404, "NoSuchKey");
     assert_eq!(response.header("content-type"), Some("application/xml"));
@@ -213,14 +210,14 @@ fn error_responses_escape_markup() {
 
 #[test]
 fn logs_contain_no_secrets_or_signatures() {
-    let vault = vault();
+    let vault = shared();
     let s3 = &vault.s3;
-    let mut signed = get("/vault/secret");
+    let mut signed = get(&vault.path("secret"));
     let mut signatures = vec![s3.sign(&mut signed)];
     assert_eq!(s3.send(&signed).status, 200);
     signed.method = "PUT";
     assert_eq!(s3.send(&signed).status, 403);
-    let mut presigned = get("/vault/nothing");
+    let mut presigned = get(&vault.path("nothing"));
     s3.presign_at(&mut presigned, 60, super::now());
     signatures.push(presigned.query.last().unwrap().1.clone());
     assert_eq!(s3.send(&presigned).status, 404);
@@ -235,21 +232,18 @@ fn logs_contain_no_secrets_or_signatures() {
 fn idle_connections_are_closed_and_block_no_requests() {
     let vault = shared();
     let s3 = &vault.s3;
-    let half = b"GET /vault/secret HTTP/1.1\r\nhost: h\r\nx-slow";
+    let secret = &*vault.path("secret");
+    let half = format!("GET {secret} HTTP/1.1\r\nhost: h\r\nx-slow");
     let mut silent: Vec<TcpStream> = (0..200)
         .map(|n| {
             let mut stream = TcpStream::connect(&s3.endpoint).unwrap();
-            let sent = if n % 2 == 0 { &half[..] } else { b"" };
+            let sent = if n % 2 == 0 { half.as_bytes() } else { b"" };
             stream.write_all(sent).unwrap();
             stream.set_read_timeout(Some(IDLE_CLOSE_TIMEOUT)).unwrap();
             stream
         })
         .collect();
-    assert!(
-        s3.call("GET", "/vault/secret", b"")
-            .text
-            .ends_with("the ring")
-    );
+    assert!(s3.call("GET", secret, b"").text.ends_with("the ring"));
     for stream in &mut silent {
         let mut response = Vec::new();
         let ended = stream.read_to_end(&mut response);
@@ -287,8 +281,8 @@ fn bytes_of(request: &Request) -> Vec<u8> {
 /// The `ROUNDS` environment variable sets the number of requests.
 #[test]
 fn fuzzed_requests_are_refused_without_a_crash() {
-    let vault = vault();
-    let s3 = &vault.s3;
+    let vault = shared();
+    let (s3, secret) = (&vault.s3, &*vault.path("secret"));
     let mut rng = rng();
     let forger = S3 {
         secret: "0".repeat(64),
@@ -297,16 +291,16 @@ fn fuzzed_requests_are_refused_without_a_crash() {
     let xml = b"<Delete><Object><Key>secret</Key></Object></Delete>";
     for _ in 0..number("ROUNDS", 300) {
         let mut request = match rng.random_range(0..4) {
-            0 => get("/vault/secret"),
-            1 => put("/vault/random", b"5\r\nhello\r\n0\r\n\r\n"),
+            0 => get(secret),
+            1 => put(&vault.path("random"), b"5\r\nhello\r\n0\r\n\r\n"),
             2 => Request {
                 method: "POST",
                 query: vec![("delete".into(), String::new())],
-                ..put("/vault", xml)
+                ..put(&vault.root(), xml)
             },
             _ => Request {
                 query: vec![("tagging".into(), String::new())],
-                ..put("/vault/secret", b"<Tagging><TagSet/></Tagging>")
+                ..put(secret, b"<Tagging><TagSet/></Tagging>")
             },
         };
         let payload = ["UNSIGNED-PAYLOAD", "STREAMING-UNSIGNED-PAYLOAD-TRAILER"];
@@ -340,12 +334,8 @@ fn fuzzed_requests_are_refused_without_a_crash() {
             );
         }
     }
-    assert_no_key(s3, "/vault/random");
-    assert!(
-        s3.call("GET", "/vault/secret", b"")
-            .text
-            .ends_with("the ring")
-    );
+    vault.assert_no_key("random");
+    assert!(s3.call("GET", secret, b"").text.ends_with("the ring"));
     assert!(
         !vault.cluster.errors().contains("panicked"),
         "{}",

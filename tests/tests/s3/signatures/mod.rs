@@ -4,7 +4,6 @@ mod bodies;
 mod hardening;
 mod untrusted_input;
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use ozone_tests::s3::{Request, Response, S3, UNSIGNED};
@@ -43,31 +42,49 @@ const OPERATIONS: &[(&str, &str)] = &[
     ("PUT", "/vault?tagging"),
 ];
 
+/// A bucket with the key `secret`, which no attack may read or change.
 pub(crate) struct Vault {
     pub(crate) cluster: Cluster,
     pub(crate) s3: S3,
 }
 
-/// Starts a cluster with a key that no attack may read or change.
-pub(crate) fn vault() -> Vault {
-    let cluster = Cluster::start(ClusterOptions::with_fso_buckets());
-    let s3 = S3::of(&cluster, "bilbo");
-    assert_eq!(s3.call("PUT", "/vault", b"").status, 200);
-    assert_eq!(s3.call("PUT", "/vault/secret", b"the ring").status, 200);
-    Vault { cluster, s3 }
+impl Vault {
+    pub(crate) fn on(cluster: Cluster) -> Self {
+        let s3 = S3::of(&cluster, &cluster.unique("bilbo"));
+        let vault = Self { cluster, s3 };
+        assert_eq!(vault.s3.call("PUT", &vault.root(), b"").status, 200);
+        let put = vault.s3.call("PUT", &vault.path("secret"), b"the ring");
+        assert_eq!(put.status, 200);
+        vault
+    }
+
+    /// Returns the path of the bucket in a request.
+    pub(crate) fn root(&self) -> String {
+        format!("/{}", self.cluster.unique("vault"))
+    }
+
+    /// Returns the path of a key in a request.
+    pub(crate) fn path(&self, key: &str) -> String {
+        format!("{}/{key}", self.root())
+    }
+
+    /// Replaces `/vault` and `vol` in a path by the unique names of this test.
+    pub(crate) fn with_unique_names(&self, path: &str) -> String {
+        path.replace("/vault", &self.root())
+            .replace("vol", &self.cluster.volume())
+    }
+
+    /// Asserts that a rejected request created no key.
+    #[track_caller]
+    pub(crate) fn assert_no_key(&self, key: &str) {
+        refused(&self.s3.call("GET", &self.path(key), b""), 404, "NoSuchKey");
+        assert_eq!(self.s3.call("GET", &self.path("secret"), b"").status, 200);
+    }
 }
 
-static SHARED: Mutex<Weak<Vault>> = Mutex::new(Weak::new());
-
-/// Returns the cluster shared by non-destructive tests. It runs as long as any of them uses it.
-pub(crate) fn shared() -> Arc<Vault> {
-    let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(vault) = shared.upgrade() {
-        return vault;
-    }
-    let vault = Arc::new(vault());
-    *shared = Arc::downgrade(&vault);
-    vault
+/// Returns a vault on a shared cluster.
+pub(crate) fn shared() -> Vault {
+    Vault::on(Cluster::shared_with(ClusterOptions::with_fso_buckets()))
 }
 
 pub(crate) fn now() -> OffsetDateTime {
@@ -106,13 +123,6 @@ pub(crate) fn refused(response: &Response, status: u16, code: &str) {
     assert!(!response.text.contains("the ring"), "{}", response.text);
 }
 
-/// Asserts that a rejected request created no key.
-#[track_caller]
-pub(crate) fn assert_no_key(s3: &S3, path: &str) {
-    refused(&s3.call("GET", path, b""), 404, "NoSuchKey");
-    assert_eq!(s3.call("GET", "/vault/secret", b"").status, 200);
-}
-
 #[test]
 fn every_operation_requires_a_signature() {
     let vault = shared();
@@ -120,7 +130,7 @@ fn every_operation_requires_a_signature() {
     for (method, target) in OPERATIONS {
         let response = s3.send(&Request {
             method,
-            path: (*target).to_owned(),
+            path: vault.with_unique_names(target),
             body: b"<x/>".to_vec(),
             ..Request::default()
         });
@@ -135,27 +145,27 @@ fn every_operation_requires_a_signature() {
 #[test]
 fn a_signature_by_another_secret_or_user_is_refused() {
     let vault = shared();
-    let s3 = &vault.s3;
+    let (s3, secret) = (&vault.s3, &*vault.path("secret"));
     let forger = S3 {
         secret: "0".repeat(64),
         ..s3.clone()
     };
     refused(
-        &forger.call("GET", "/vault/secret", b""),
+        &forger.call("GET", secret, b""),
         403,
         "SignatureDoesNotMatch",
     );
     refused(
-        &forger.call("PUT", "/vault/forged", b"x"),
+        &forger.call("PUT", &vault.path("forged"), b"x"),
         403,
         "SignatureDoesNotMatch",
     );
     let unknown_user = S3 {
-        id: "gollum".to_owned(),
+        id: vault.cluster.unique("gollum"),
         ..s3.clone()
     };
     refused(
-        &unknown_user.call("GET", "/vault/secret", b""),
+        &unknown_user.call("GET", secret, b""),
         403,
         "InvalidAccessKeyId",
     );
@@ -164,24 +174,24 @@ fn a_signature_by_another_secret_or_user_is_refused() {
         ..s3.clone()
     };
     refused(
-        &empty.call("GET", "/vault/secret", b""),
+        &empty.call("GET", secret, b""),
         400,
         "AuthorizationHeaderMalformed",
     );
-    assert_no_key(s3, "/vault/forged");
+    vault.assert_no_key("forged");
 }
 
 #[test]
 fn a_signature_is_bound_to_method_path_query_and_time() {
     let vault = shared();
-    let s3 = &vault.s3;
-    let mut signed = get("/vault/secret");
+    let (s3, secret) = (&vault.s3, &*vault.path("secret"));
+    let mut signed = get(secret);
     s3.sign(&mut signed);
     assert_eq!(s3.send(&signed).status, 200);
-    let changed: [fn(&mut Request); 3] = [
-        |r| r.method = "DELETE",
-        |r| r.path = "/vault/other".to_owned(),
-        |r| r.query.push(("tagging".into(), String::new())),
+    let changed: [&dyn Fn(&mut Request); 3] = [
+        &|r| r.method = "DELETE",
+        &|r| r.path = vault.path("other"),
+        &|r| r.query.push(("tagging".into(), String::new())),
     ];
     for change in changed {
         let mut request = signed.clone();
@@ -189,7 +199,7 @@ fn a_signature_is_bound_to_method_path_query_and_time() {
         refused(&s3.send(&request), 403, "SignatureDoesNotMatch");
     }
     for minutes in [-16, 16] {
-        let mut request = get("/vault/secret");
+        let mut request = get(secret);
         let when = now() + Duration::from_secs(0) + time::Duration::minutes(minutes);
         s3.sign_at(&mut request, UNSIGNED, when);
         let response = s3.send(&request);
@@ -205,48 +215,48 @@ fn a_signature_is_bound_to_method_path_query_and_time() {
         assert_eq!(response.element("MaxAllowedSkewMilliseconds"), "900000");
         assert!(response.header("date").is_some());
     }
-    assert_no_key(s3, "/vault/other");
+    vault.assert_no_key("other");
 }
 
 #[test]
 fn unsigned_amz_headers_are_refused() {
     let vault = shared();
-    let s3 = &vault.s3;
+    let (s3, secret) = (&vault.s3, &*vault.path("secret"));
     for name in [
         "x-amz-copy-source",
         "x-amz-meta-snowball-auto-extract",
         "x-amz-tagging",
         "x-amz-acl",
     ] {
-        let mut request = put("/vault/smuggled", b"x");
+        let mut request = put(&vault.path("smuggled"), b"x");
         s3.sign(&mut request);
-        header(&mut request, name, "/vault/secret");
+        header(&mut request, name, secret);
         refused(&s3.send(&request), 403, "AccessDenied");
-        let mut presigned = put("/vault/smuggled", b"");
+        let mut presigned = put(&vault.path("smuggled"), b"");
         s3.presign_at(&mut presigned, 60, now());
-        header(&mut presigned, name, "/vault/secret");
+        header(&mut presigned, name, secret);
         refused(&s3.send(&presigned), 403, "AccessDenied");
     }
-    assert_no_key(s3, "/vault/smuggled");
+    vault.assert_no_key("smuggled");
 }
 
 #[test]
 fn a_presigned_url_allows_only_its_request_until_it_expires() {
     let vault = shared();
-    let s3 = &vault.s3;
-    let mut presigned = get("/vault/secret");
+    let (s3, secret) = (&vault.s3, &*vault.path("secret"));
+    let mut presigned = get(secret);
     s3.presign_at(&mut presigned, 60, now());
     assert!(s3.send(&presigned).text.ends_with("the ring"));
-    let with = |change: fn(&mut Request)| {
+    let with = |change: &dyn Fn(&mut Request)| {
         let mut request = presigned.clone();
         change(&mut request);
         s3.send(&request)
     };
     let mismatch = "SignatureDoesNotMatch";
-    refused(&with(|r| r.method = "DELETE"), 403, mismatch);
-    refused(&with(|r| r.path = "/vault".to_owned()), 403, mismatch);
+    refused(&with(&|r| r.method = "DELETE"), 403, mismatch);
+    refused(&with(&|r| r.path = vault.root()), 403, mismatch);
     refused(
-        &with(|r| r.query.push(("versionId".into(), "null".into()))),
+        &with(&|r| r.query.push(("versionId".into(), "null".into()))),
         403,
         mismatch,
     );
@@ -256,22 +266,22 @@ fn a_presigned_url_allows_only_its_request_until_it_expires() {
             .filter(|q| q.0 == "X-Amz-Expires")
             .for_each(|q| q.1 = "600".into());
     };
-    refused(&with(longer), 403, mismatch);
+    refused(&with(&longer), 403, mismatch);
     let other: fn(&mut Request) = |r| {
         r.query
             .iter_mut()
             .filter(|q| q.0 == "X-Amz-Signature")
             .for_each(|q| q.1 = "0".repeat(64));
     };
-    refused(&with(other), 403, mismatch);
+    refused(&with(&other), 403, mismatch);
     let unsigned: fn(&mut Request) = |r| r.query.retain(|q| q.0 != "X-Amz-Signature");
-    refused(&with(unsigned), 403, "AccessDenied");
+    refused(&with(&unsigned), 403, "AccessDenied");
     let both: fn(&mut Request) = |r| header(r, "authorization", "AWS4-HMAC-SHA256 x");
-    refused(&with(both), 400, "InvalidArgument");
-    let mut old = get("/vault/secret");
+    refused(&with(&both), 400, "InvalidArgument");
+    let mut old = get(secret);
     s3.presign_at(&mut old, 60, now() - time::Duration::minutes(2));
     refused(&s3.send(&old), 403, "AccessDenied");
-    let mut endless = get("/vault/secret");
+    let mut endless = get(secret);
     s3.presign_at(&mut endless, 604_801, now());
     refused(&s3.send(&endless), 400, "AuthorizationQueryParametersError");
 }
@@ -279,18 +289,18 @@ fn a_presigned_url_allows_only_its_request_until_it_expires() {
 #[test]
 fn stale_and_malformed_signatures_of_other_schemes_are_refused() {
     let vault = shared();
-    let s3 = &vault.s3;
-    let mut second = get("/vault/secret");
+    let (s3, secret) = (&vault.s3, &*vault.path("secret"));
+    let mut second = get(secret);
     header(
         &mut second,
         "authorization",
-        "AWS bilbo:frJIUN8DYpKDtOLCwo//yllqDzg=",
+        &format!("AWS {}:frJIUN8DYpKDtOLCwo//yllqDzg=", s3.id),
     );
     header(&mut second, "date", "Tue, 27 Mar 2007 19:36:42 +0000");
     refused(&s3.send(&second), 403, "RequestTimeTooSkewed");
-    let mut presigned = get("/vault/secret");
+    let mut presigned = get(secret);
     for (name, value) in [
-        ("AWSAccessKeyId", "bilbo"),
+        ("AWSAccessKeyId", s3.id.as_str()),
         ("Expires", "9999999999"),
         ("Signature", "x"),
     ] {
@@ -300,18 +310,18 @@ fn stale_and_malformed_signatures_of_other_schemes_are_refused() {
     let mut form = Request {
         method: "POST",
         ..put(
-            "/vault",
+            &vault.root(),
             b"--x\r\nContent-Disposition: form-data; name=\"key\"\r\n\r\nk\r\n--x--\r\n",
         )
     };
     header(&mut form, "content-type", "multipart/form-data; boundary=x");
     refused(&s3.send(&form), 400, "MalformedPOSTRequest");
-    let mut twice = get("/vault/secret");
+    let mut twice = get(secret);
     s3.sign(&mut twice);
     let again = twice.headers.last().unwrap().clone();
     twice.headers.push(again);
     refused(&s3.send(&twice), 400, "InvalidArgument");
-    let mut sts = get("/vault/secret");
+    let mut sts = get(secret);
     s3.sign(&mut sts);
     let value = &mut sts.headers.last_mut().unwrap().1;
     *value = value.replace("/s3/", "/sts/");
@@ -321,12 +331,12 @@ fn stale_and_malformed_signatures_of_other_schemes_are_refused() {
 #[test]
 fn oversized_and_malformed_input_is_refused() {
     let vault = shared();
-    let s3 = &vault.s3;
-    let mut large = get("/vault/secret");
+    let (s3, secret) = (&vault.s3, &*vault.path("secret"));
+    let mut large = get(secret);
     header(&mut large, "x-large", &"x".repeat(20 << 10));
     s3.sign(&mut large);
     refused(&s3.send(&large), 400, "RequestHeaderSectionTooLarge");
-    let mut huge = get("/vault/secret");
+    let mut huge = get(secret);
     header(&mut huge, "x-huge", &"x".repeat(1 << 20));
     s3.sign(&mut huge);
     assert_eq!(s3.send(&huge).status, 431);
@@ -334,47 +344,44 @@ fn oversized_and_malformed_input_is_refused() {
     let mut delete = Request {
         method: "POST",
         query: vec![("delete".into(), String::new())],
-        ..put("/vault", bomb.as_bytes())
+        ..put(&vault.root(), bomb.as_bytes())
     };
     s3.sign(&mut delete);
     refused(&s3.send(&delete), 400, "MalformedXML");
-    let mut nonsense = put("/vault/secret", b"x");
+    let mut nonsense = put(secret, b"x");
     header(&mut nonsense, "x-amz-decoded-content-length", "-1");
     s3.sign(&mut nonsense);
     assert!((400..500).contains(&s3.send(&nonsense).status));
-    assert!(
-        s3.call("GET", "/vault/secret", b"")
-            .text
-            .ends_with("the ring")
-    );
+    assert!(s3.call("GET", secret, b"").text.ends_with("the ring"));
 }
 
 #[test]
 fn a_revoked_secret_stops_working_within_seconds() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let s3 = S3::of(&cluster, "bilbo");
-    assert_eq!(s3.call("PUT", "/vault", b"").status, 200);
-    let again = cluster.ozone(&["s3", "getsecret", "-u", "bilbo"]);
+    let cluster = Cluster::shared();
+    let (user, bucket) = (&*cluster.unique("bilbo"), &*cluster.unique("/vault"));
+    let s3 = S3::of(&cluster, user);
+    assert_eq!(s3.call("PUT", bucket, b"").status, 200);
+    let again = cluster.ozone(&["s3", "getsecret", "-u", user]);
     assert_eq!(again.status.code(), Some(255));
     let stderr = String::from_utf8_lossy(&again.stderr).into_owned();
     assert!(stderr.starts_with("S3_SECRET_ALREADY_EXISTS"), "{stderr}");
-    let revoke = cluster.ozone(&["s3", "revokesecret", "-u", "bilbo", "-y"]);
+    let revoke = cluster.ozone(&["s3", "revokesecret", "-u", user, "-y"]);
     assert_eq!(
         String::from_utf8_lossy(&revoke.stdout),
         "S3 secret revoked.\n"
     );
     wait_for(Duration::from_secs(30), || {
-        match s3.call("GET", "/vault", b"").code() {
+        match s3.call("GET", bucket, b"").code() {
             "InvalidAccessKeyId" => Ok(()),
             other => Err(format!("{other:?}")),
         }
     });
-    let set = cluster.ozone(&["s3", "setsecret", "-u", "bilbo", "-s", "a new secret"]);
+    let set = cluster.ozone(&["s3", "setsecret", "-u", user, "-s", "a new secret"]);
     assert!(set.status.success());
     let renewed = S3 {
         secret: "a new secret".to_owned(),
         ..s3.clone()
     };
-    assert_eq!(renewed.call("GET", "/vault", b"").status, 200);
-    refused(&s3.call("GET", "/vault", b""), 403, "SignatureDoesNotMatch");
+    assert_eq!(renewed.call("GET", bucket, b"").status, 200);
+    refused(&s3.call("GET", bucket, b""), 403, "SignatureDoesNotMatch");
 }

@@ -2,7 +2,7 @@
 
 use ozone_tests::s3::{Request, Response, S3};
 
-use super::{assert_no_key, get, header, put, refused, shared, vault};
+use super::{get, header, put, refused, shared};
 
 /// Headers that request an object lock that the bucket lacks, or unsupported encryption.
 const PROTECTION: [(&str, &str); 6] = [
@@ -28,11 +28,11 @@ fn with(s3: &S3, mut request: Request, extra: &[(&str, &str)]) -> Response {
 #[test]
 fn object_lock_and_encryption_requests_are_refused() {
     let vault = shared();
-    let s3 = &vault.s3;
+    let (s3, secret) = (&vault.s3, &*vault.path("secret"));
     let begin = Request {
         method: "POST",
         query: vec![("uploads".into(), String::new())],
-        ..put("/vault/promised", b"")
+        ..put(&vault.path("promised"), b"")
     };
     for unsupported in PROTECTION {
         let (status, code) = match unsupported.0 {
@@ -40,10 +40,10 @@ fn object_lock_and_encryption_requests_are_refused() {
             name if name.contains("object-lock") => (400, "InvalidArgument"),
             _ => (501, "NotImplemented"),
         };
-        let response = with(s3, put("/vault/promised", b"x"), &[unsupported]);
+        let response = with(s3, put(&vault.path("promised"), b"x"), &[unsupported]);
         refused(&response, status, code);
-        let copy = ("x-amz-copy-source", "/vault/secret");
-        let response = with(s3, put("/vault/promised", b""), &[copy, unsupported]);
+        let copy = ("x-amz-copy-source", secret);
+        let response = with(s3, put(&vault.path("promised"), b""), &[copy, unsupported]);
         refused(&response, status, code);
         refused(&with(s3, begin.clone(), &[unsupported]), status, code);
     }
@@ -56,8 +56,8 @@ fn object_lock_and_encryption_requests_are_refused() {
         "policy",
     ] {
         let path = match what {
-            "retention" | "legal-hold" | "acl" => "/vault/secret",
-            _ => "/vault",
+            "retention" | "legal-hold" | "acl" => secret,
+            _ => &vault.root(),
         };
         let response = s3.call_with_query("PUT", (path, &[(what, "")]), b"<x/>");
         // Some bodies are parsed before the operation is rejected as unsupported.
@@ -68,21 +68,22 @@ fn object_lock_and_encryption_requests_are_refused() {
         );
     }
     // The same applies to a parameter of a presigned URL.
-    let mut presigned = put("/vault/promised", b"x");
+    let mut presigned = put(&vault.path("promised"), b"x");
     presigned
         .query
         .push(("X-Amz-Object-Lock-Mode".into(), "COMPLIANCE".into()));
     s3.presign_at(&mut presigned, 60, super::now());
     refused(&s3.send(&presigned), 400, "InvalidArgument");
-    assert_no_key(s3, "/vault/promised");
+    vault.assert_no_key("promised");
 }
 
 #[test]
 fn an_archive_is_stored_as_it_is_and_never_unpacked() {
     let vault = shared();
     let s3 = &vault.s3;
+    let entry = format!("..{}", vault.path("unpacked-entry"));
     let mut archive = vec![0; 512];
-    archive[..24].copy_from_slice(b"../vault/unpacked-entry\0");
+    archive[..entry.len()].copy_from_slice(entry.as_bytes());
     archive[124..135].copy_from_slice(b"00000000005");
     archive.extend(b"entry");
     archive.resize(2048, 0);
@@ -92,20 +93,24 @@ fn an_archive_is_stored_as_it_is_and_never_unpacked() {
         ("x-minio-extract", "true"),
         ("x-rustfs-snowball-auto-extract", "true"),
     ] {
-        let response = with(s3, put("/vault/archive.tar", &archive), &[(name, value)]);
+        let response = with(
+            s3,
+            put(&vault.path("archive.tar"), &archive),
+            &[(name, value)],
+        );
         assert_eq!(response.status, 200, "{}", response.text);
-        assert!(s3.call("GET", "/vault/archive.tar", b"").body == archive);
+        assert!(s3.call("GET", &vault.path("archive.tar"), b"").body == archive);
     }
-    assert_no_key(s3, "/vault/unpacked-entry");
+    vault.assert_no_key("unpacked-entry");
 }
 
 #[test]
 fn a_copy_source_cannot_escape_the_s3_volume() {
-    let vault = vault();
+    let vault = shared();
     let s3 = &vault.s3;
-    let hidden = vault.cluster.bucket("vol", "hidden");
+    let hidden = vault.cluster.bucket(&vault.cluster.volume(), "hidden");
     std::fs::write(hidden.join("key"), "the ring").unwrap();
-    let begun = s3.call_with_query("POST", ("/vault/parts", &[("uploads", "")]), b"");
+    let begun = s3.call_with_query("POST", (&vault.path("parts"), &[("uploads", "")]), b"");
     let id = begun.element("UploadId").to_owned();
     for source in [
         "/vol/hidden/key",
@@ -125,8 +130,9 @@ fn a_copy_source_cannot_escape_the_s3_volume() {
         "/vault/secret?versionId=1",
         "/vault/.snapshot/x/secret",
     ] {
+        let source = &*vault.with_unique_names(source);
         let from = ("x-amz-copy-source", source);
-        let response = with(s3, put("/vault/copied", b""), &[from]);
+        let response = with(s3, put(&vault.path("copied"), b""), &[from]);
         assert!(
             matches!(response.status, 400..=499 | 501),
             "{source:?}: {}",
@@ -137,7 +143,7 @@ fn a_copy_source_cannot_escape_the_s3_volume() {
                 ("partNumber".into(), "1".into()),
                 ("uploadId".into(), id.clone()),
             ],
-            ..put("/vault/parts", b"")
+            ..put(&vault.path("parts"), b"")
         };
         let response = with(s3, part, &[from]);
         assert!(
@@ -146,16 +152,20 @@ fn a_copy_source_cannot_escape_the_s3_volume() {
             response.text
         );
     }
-    let parts = s3.call_with_query("GET", ("/vault/parts", &[("uploadId", id.as_str())]), b"");
+    let parts = s3.call_with_query(
+        "GET",
+        (&vault.path("parts"), &[("uploadId", id.as_str())]),
+        b"",
+    );
     assert!(!parts.text.contains("<Part>"), "{}", parts.text);
-    assert_no_key(s3, "/vault/copied");
+    vault.assert_no_key("copied");
 }
 
 #[test]
 fn a_request_path_cannot_escape_the_s3_volume() {
-    let vault = vault();
+    let vault = shared();
     let s3 = &vault.s3;
-    let hidden = vault.cluster.bucket("vol", "hidden");
+    let hidden = vault.cluster.bucket(&vault.cluster.volume(), "hidden");
     std::fs::write(hidden.join("key"), "the ring").unwrap();
     for path in [
         "/vol/hidden/key",
@@ -168,6 +178,7 @@ fn a_request_path_cannot_escape_the_s3_volume() {
         "/./vol/hidden/key",
         "//vol/hidden/key",
     ] {
+        let path = &*vault.with_unique_names(path);
         for method in ["GET", "PUT", "DELETE"] {
             let response = s3.call(method, path, b"");
             let refused = (400..500).contains(&response.status);
@@ -207,7 +218,7 @@ fn an_invalid_bucket_name_is_refused_with_the_violated_rule() {
         let listed = s3.call("GET", "/", b"");
         assert!(!listed.text.contains(&format!("<Name>{name}</Name>")));
     }
-    let mut signed = get("/vault/secret");
+    let mut signed = get(&vault.path("secret"));
     s3.sign(&mut signed);
     assert!(s3.send(&signed).text.ends_with("the ring"));
 }

@@ -8,15 +8,18 @@ use ozone_tests::{Cluster, ClusterOptions};
 
 #[tokio::test]
 async fn an_edit_keeps_the_rule_that_another_client_has_added_since_its_read() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    cluster.sh("volume create vol");
-    cluster.sh("bucket create vol/bucket");
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
+    cluster.sh(&format!("volume create {vol}"));
+    cluster.sh(&format!("bucket create {vol}/bucket"));
     let config = ClientConfig::new(vec![cluster.om_address().to_owned()]);
     let client = Client::connect(config).await.unwrap();
     let (objects, first) = (client.objects(), Once::new());
     let edit = |old: Option<Lifecycle>| -> Result<Option<Lifecycle>, ClientError> {
         first.call_once(|| {
-            cluster.sh("bucket lifecycle set vol/bucket --id other --expire 30");
+            cluster.sh(&format!(
+                "bucket lifecycle set {vol}/bucket --id other --expire 30"
+            ));
         });
         let mut lifecycle = old.unwrap_or_default();
         lifecycle.rules.push(LifecycleRule {
@@ -27,17 +30,17 @@ async fn an_edit_keeps_the_rule_that_another_client_has_added_since_its_read() {
         });
         Ok(Some(lifecycle))
     };
-    let edited = objects.edit_bucket_setting("vol", "bucket", edit);
+    let edited = objects.edit_bucket_setting(&vol, "bucket", edit);
     edited.await.unwrap();
-    let stored = objects.bucket_setting::<Lifecycle>("vol", "bucket");
+    let stored = objects.bucket_setting::<Lifecycle>(&vol, "bucket");
     let rules = stored.await.unwrap().unwrap().rules;
     let ids = Vec::from_iter(rules.into_iter().map(|it| it.id));
     assert_eq!(ids, ["other", "own"]);
 
     for (id, exists) in [("own", true), ("own", false), ("other", true)] {
-        let deleted = objects.delete_lifecycle_rule("vol", "bucket", id);
+        let deleted = objects.delete_lifecycle_rule(&vol, "bucket", id);
         assert_eq!(deleted.await.unwrap(), exists, "{id}");
     }
-    let stored = objects.bucket_setting::<Lifecycle>("vol", "bucket");
+    let stored = objects.bucket_setting::<Lifecycle>(&vol, "bucket");
     assert_eq!(stored.await.unwrap(), None);
 }

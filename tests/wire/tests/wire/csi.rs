@@ -94,9 +94,10 @@ struct Controller {
 
 impl Controller {
     async fn start(cluster: &Cluster) -> Self {
-        cluster.sh("volume create claims");
-        let line = "csi controller controller.sock --volume claims";
-        let process = Listener::start(cluster, "controller.sock", line);
+        let vol = cluster.volume();
+        cluster.sh(&format!("volume create {vol}"));
+        let line = format!("csi controller controller.sock --volume {vol}");
+        let process = Listener::start(cluster, "controller.sock", &line);
         Self {
             client: ControllerClient::connect(process.address()).await.unwrap(),
             _process: process,
@@ -173,13 +174,14 @@ fn text(path: &Path) -> String {
 
 #[tokio::test]
 async fn volumes_are_limited_expanded_restored_cloned_and_deleted() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
     let mut controller = Controller::start(&cluster).await;
-    let claims = cluster.mountpoint().join("claims");
+    let claims = cluster.mountpoint().join(&vol);
     let first = controller.create("first", None).await.unwrap();
     assert_eq!(
-        (&*first.volume_id, first.capacity_bytes),
-        ("claims/first", MIB)
+        (&first.volume_id, first.capacity_bytes),
+        (&format!("{vol}/first"), MIB)
     );
     let (file, large) = (claims.join("first/file"), vec![7; 3 << 19]);
     assert_eq!(errno(write_durably(&file, &large)), Errno::EDQUOT);
@@ -204,7 +206,7 @@ async fn volumes_are_limited_expanded_restored_cloned_and_deleted() {
     controller.client.create_snapshot(request).await.unwrap();
     assert!(fs::remove_dir(claims.join("first/.snapshot/monday")).is_err());
     write_durably(&file, &large[..200_000]).unwrap();
-    let monday = "claims/first/monday";
+    let monday = &format!("{vol}/first/monday");
     controller
         .create("restored", from_snapshot(monday))
         .await
@@ -229,14 +231,14 @@ async fn volumes_are_limited_expanded_restored_cloned_and_deleted() {
     );
 
     // This is the state after the death of a controller during its clone.
-    cluster.sh("bucket clone claims/first monday claims/resumed");
+    cluster.sh(&format!("bucket clone {vol}/first monday {vol}/resumed"));
     controller
         .create("resumed", from_snapshot(monday))
         .await
         .unwrap();
 
     assert_eq!(
-        controller.delete("claims/first").await,
+        controller.delete(&first.volume_id).await,
         Err(Code::FailedPrecondition)
     );
     assert!(file.exists());
@@ -244,13 +246,8 @@ async fn volumes_are_limited_expanded_restored_cloned_and_deleted() {
     let odd = claims.join("first").join(OsStr::from_bytes(b"\xff"));
     fs::create_dir_all(odd.join("below")).unwrap();
     symlink("../cloned", claims.join("first/link")).unwrap();
-    for id in [
-        "claims/first",
-        "claims/first",
-        "claims/restored",
-        "claims/resumed",
-    ] {
-        controller.delete(id).await.unwrap();
+    for name in ["first", "first", "restored", "resumed"] {
+        controller.delete(&format!("{vol}/{name}")).await.unwrap();
     }
     assert_eq!(fs::read_dir(&claims).unwrap().count(), 1);
     assert_eq!(fs::read(claims.join("cloned/file")).unwrap().len(), 200_000);
@@ -258,32 +255,35 @@ async fn volumes_are_limited_expanded_restored_cloned_and_deleted() {
 
 #[tokio::test]
 async fn the_driver_neither_adopts_nor_deletes_the_buckets_and_snapshots_of_others() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
     let mut controller = Controller::start(&cluster).await;
     controller.create("own", None).await.unwrap();
-    cluster.sh("bucket create claims/foreign");
-    cluster.sh("bucket link claims/own claims/link");
-    cluster.sh("snapshot create claims/own monday");
-    cluster.sh("snapshot create claims/own tuesday");
-    cluster.sh("bucket clone claims/own tuesday claims/copy");
+    cluster.sh(&format!("bucket create {vol}/foreign"));
+    cluster.sh(&format!("bucket link {vol}/own {vol}/link"));
+    cluster.sh(&format!("snapshot create {vol}/own monday"));
+    cluster.sh(&format!("snapshot create {vol}/own tuesday"));
+    cluster.sh(&format!("bucket clone {vol}/own tuesday {vol}/copy"));
+    let monday = format!("{vol}/own/monday");
     for name in ["foreign", "link", "copy"] {
-        for source in [None, from_snapshot("claims/own/monday")] {
+        for source in [None, from_snapshot(&monday)] {
             let refusal = controller.create(name, source).await.unwrap_err();
             assert_eq!(refusal.code(), Code::AlreadyExists, "{name}: {refusal}");
         }
-        let outcome = controller.delete(&format!("claims/{name}")).await;
+        let outcome = controller.delete(&format!("{vol}/{name}")).await;
         assert_eq!(outcome, Err(Code::FailedPrecondition), "{name}");
     }
-    let outcome = controller.delete_snapshot("claims/own/monday").await;
+    let outcome = controller.delete_snapshot(&monday).await;
     assert_eq!(outcome, Err(Code::FailedPrecondition));
 }
 
 #[tokio::test]
 async fn a_published_volume_outlasts_its_plugin_and_keeps_its_files() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
     let mut controller = Controller::start(&cluster).await;
     let volume = controller.create("shared", None).await.unwrap();
-    let bucket = cluster.mountpoint().join("claims/shared");
+    let bucket = cluster.mountpoint().join(&vol).join("shared");
     fs::create_dir(bucket.join("old")).unwrap();
     write_durably(&bucket.join("old/file"), b"old").unwrap();
     let private = bucket.join("private");
@@ -291,7 +291,9 @@ async fn a_published_volume_outlasts_its_plugin_and_keeps_its_files() {
     let mut setfacl = Command::new("setfacl");
     setfacl.args(["--set", "u::rw,u:7:rw,g::-,m::-,o::-"]);
     assert!(setfacl.arg(&private).status().unwrap().success());
-    cluster.sh("key addacl -a user:without-uid:rw claims/shared/old/file");
+    cluster.sh(&format!(
+        "key addacl -a user:without-uid:rw {vol}/shared/old/file"
+    ));
     let _store = Listener::start(&cluster, "store.sock", "descriptor-store store.sock");
     let mut plugin = Listener::node(&cluster);
     let mut node = NodeClient::connect(plugin.address()).await.unwrap();
@@ -320,7 +322,7 @@ async fn a_published_volume_outlasts_its_plugin_and_keeps_its_files() {
     assert!(acl_of(&bucket.join("old/file")).contains("group::rw-"));
     assert!(
         cluster
-            .sh("key getacl claims/shared/old/file")
+            .sh(&format!("key getacl {vol}/shared/old/file"))
             .contains("without-uid")
     );
     assert_eq!(
@@ -360,20 +362,21 @@ async fn a_published_volume_outlasts_its_plugin_and_keeps_its_files() {
 
 #[tokio::test]
 async fn too_many_copies_and_a_wrong_value_of_a_mount_option_are_refused() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
     let mut controller = Controller::start(&cluster).await;
     let refusal = controller.create("three", None).await.unwrap_err();
     assert_eq!(refusal.code(), Code::FailedPrecondition, "{refusal}");
     assert!(refusal.message().contains("needs 3 datanodes"), "{refusal}");
-    assert!(!cluster.mountpoint().join("claims/three").exists());
+    assert!(!cluster.mountpoint().join(&vol).join("three").exists());
 
-    cluster.sh("bucket create claims/static");
+    cluster.sh(&format!("bucket create {vol}/static"));
     let plugin = Listener::node(&cluster);
     let mut node = NodeClient::connect(plugin.address()).await.unwrap();
     let mut wrong = capability("");
     wrong.mount.as_mut().unwrap().mount_flags = vec!["threads=many".to_owned()];
     let request = StageRequest {
-        volume_id: "claims/static".to_owned(),
+        volume_id: format!("{vol}/static"),
         staging_target_path: text(&cluster.scratch().join("staging")),
         volume_capability: Some(wrong),
         ..StageRequest::default()
@@ -384,10 +387,11 @@ async fn too_many_copies_and_a_wrong_value_of_a_mount_option_are_refused() {
 
 #[tokio::test]
 async fn root_in_a_pod_neither_takes_nor_deletes_snapshots() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
     let mut controller = Controller::start(&cluster).await;
     let volume = controller.create("shared", None).await.unwrap();
-    cluster.sh("snapshot create claims/shared monday");
+    cluster.sh(&format!("snapshot create {vol}/shared monday"));
     let _store = Listener::start(&cluster, "store.sock", "descriptor-store store.sock");
     let plugin = Listener::node(&cluster);
     let mut node = NodeClient::connect(plugin.address()).await.unwrap();

@@ -8,9 +8,10 @@ use ozone_tests::{Cluster, ClusterOptions};
 
 #[tokio::test]
 async fn only_the_owner_changes_the_object_ownership_while_acls_are_off() {
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    cluster.sh("volume create shared");
-    cluster.sh("bucket create shared/owned -u bilbo");
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
+    cluster.sh(&format!("volume create {vol}"));
+    cluster.sh(&format!("bucket create {vol}/owned -u bilbo"));
     let config = ClientConfig::new(vec![cluster.om_address().to_owned()]);
     let client = Client::connect(config).await.unwrap();
     for (user, expected) in [
@@ -19,7 +20,7 @@ async fn only_the_owner_changes_the_object_ownership_while_acls_are_off() {
     ] {
         let client = client.as_caller(Caller::named(user));
         let objects = client.objects();
-        let set = objects.set_bucket_setting("shared", "owned", Ownership::default());
+        let set = objects.set_bucket_setting(&vol, "owned", Ownership::default());
         assert_eq!(set.await.map_err(|it| it.om_status()), expected, "{user}");
     }
 }

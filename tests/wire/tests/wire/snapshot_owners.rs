@@ -82,13 +82,14 @@ async fn only_the_owner_and_administrators_change_the_snapshots_of_a_bucket() {
 #[tokio::test]
 async fn only_administrators_exceed_the_limits_of_holds_and_schedules() {
     const DAY_MS: u64 = 86_400_000;
-    let cluster = Cluster::start(ClusterOptions::single_replica());
-    cluster.sh("volume create shared");
-    cluster.sh("bucket create shared/owned -u bilbo");
-    cluster.sh("snapshot create shared/owned old");
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let vol = cluster.volume();
+    cluster.sh(&format!("volume create {vol}"));
+    cluster.sh(&format!("bucket create {vol}/owned -u bilbo"));
+    cluster.sh(&format!("snapshot create {vol}/owned old"));
     let config = ClientConfig::new(vec![cluster.om_address().to_owned()]);
     let client = Client::connect(config).await.unwrap();
-    let (volume, bucket) = ("shared", "owned");
+    let (volume, bucket) = (vol.as_str(), "owned");
     let of = BucketName { volume, bucket };
     let in_days = |days: u64| Some(SystemClock::new().wall_ms() + days * DAY_MS);
     let plan = |daily, days: u64| SnapshotSchedule {

@@ -131,7 +131,7 @@ fn attack(asks_om: bool) {
         places: &places,
         users: keys.map(interface).into(),
         rng: rng(),
-        logs: Logs::open(secure.audit.path()),
+        logs: Logs::open(&secure.audit_dir()),
         counts: BTreeMap::new(),
     };
     let root = secure.s3(ADMIN);

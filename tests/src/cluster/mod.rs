@@ -1,4 +1,9 @@
-//! A mounted single-process cluster (`ozone up`) that tests can kill, stop and restart.
+//! A mounted single-process cluster (`ozone up`) that tests can kill, stop and restart, or share.
+
+mod options;
+mod pool;
+mod second_mount;
+mod sharing;
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -10,17 +15,20 @@ use std::time::{Duration, Instant};
 use nix::mount::{MntFlags, umount2};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
+use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
-use crate::daemons::is_mounted;
+pub use self::options::{ClusterOptions, EVICTION_KEY};
+pub use self::pool::run_with_pool;
+pub use self::second_mount::SecondMount;
+use self::sharing::Turn;
 use crate::erasure;
 use crate::fsck::{FsckOutcome, responds};
 use crate::metrics;
 use crate::panics::assert_no_panic;
 use crate::refused::Refused;
 use crate::refused::without_notices;
-use crate::signal::{kill, kill_child, server_of};
-use crate::wait::wait_for;
+use crate::signal::kill;
 
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// Last line of the startup summary.
@@ -29,83 +37,29 @@ const LAST_LINE: &str = "Ctrl-C stops it";
 const LOG_TAIL: usize = 4 << 10;
 /// The eviction timeout of tests that wait for an eviction. Assumption: a busy machine stalls no mount for this long.
 pub const EVICTION_TIMEOUT: Duration = Duration::from_secs(5);
-/// The setting for the silence after which a rival evicts a mount.
-pub const EVICTION_KEY: &str = "ozone.om.session.eviction.timeout";
 /// The log message of the OM for each eviction.
 pub const EVICTION_MESSAGE: &str = "evicting a client";
 
-/// Options for `ozone up`.
-#[derive(Clone, Debug)]
-pub struct ClusterOptions {
-    /// Number of datanodes.
-    pub datanodes: u16,
-    /// `ONE` or `THREE`. `None` uses the binary's default.
-    pub replication: Option<&'static str>,
-    /// Configuration keys, as `key=value`.
-    pub sets: Vec<String>,
-    /// The data directory. `None` uses a temporary directory.
-    pub dir: Option<PathBuf>,
-    /// Further environment variables.
-    pub environment: Vec<(&'static str, PathBuf)>,
-    /// Whether Recon runs.
-    pub recon: bool,
-    /// Whether the mount and the gateway call the OM inside the process, instead of over the network.
-    pub local_calls: bool,
-}
-
-impl Default for ClusterOptions {
-    fn default() -> Self {
-        Self {
-            datanodes: 3,
-            replication: None,
-            sets: Vec::new(),
-            dir: None,
-            environment: Vec::new(),
-            recon: false,
-            local_calls: false,
-        }
-    }
-}
-
-impl ClusterOptions {
-    /// One datanode and calls inside the process, for tests that are about that setup, or about exact sizes and files.
-    pub fn single_replica() -> Self {
-        Self {
-            datanodes: 1,
-            local_calls: true,
-            ..Self::default()
-        }
-    }
-
-    /// Sets the silence after which a rival evicts a mount.
-    #[must_use]
-    pub fn evicting_after(mut self, silence: Duration) -> Self {
-        self.sets
-            .push(format!("{EVICTION_KEY}={}s", silence.as_secs()));
-        self
-    }
-
-    /// Options with which S3 creates filesystem-optimised buckets instead of object stores.
-    pub fn with_fso_buckets() -> Self {
-        Self {
-            sets: vec!["ozone.s3g.default.bucket.layout=FILE_SYSTEM_OPTIMIZED".to_owned()],
-            ..Self::default()
-        }
-    }
-}
-
 /// A cluster with a mount. On drop it must pass fsck if it runs, and is killed and unmounted.
+/// A [shared](Self::shared) one goes to the next test instead.
 pub struct Cluster {
     options: ClusterOptions,
     temp: TempDir,
+    /// Holds the mount point and the standard error. It differs from `temp` if the pool runs the cluster.
+    home: PathBuf,
     dir: PathBuf,
     /// Further arguments of `ozone up`.
     args: Vec<String>,
     running: Option<Running>,
+    /// The process, unless the pool runs it.
+    child: Option<Child>,
+    /// Set if the cluster is shared.
+    turn: Option<Turn>,
 }
 
+#[derive(Clone, Serialize, Deserialize)]
 struct Running {
-    child: Child,
+    pid: u32,
     om: String,
     om_http: u16,
     summary: Vec<String>,
@@ -136,10 +90,13 @@ impl Cluster {
         fs::create_dir(temp.path().join("mnt")).expect("a mount point");
         Self {
             options,
+            home: temp.path().to_owned(),
             temp,
             dir,
             args: Vec::new(),
             running: None,
+            child: None,
+            turn: None,
         }
     }
 
@@ -163,11 +120,12 @@ impl Cluster {
         });
         if let Some((om, om_http)) = om {
             self.running = Some(Running {
-                child,
+                pid: child.id(),
                 om,
                 om_http,
                 summary,
             });
+            self.child = Some(child);
             return Ok(());
         }
         // The process has exited or timed out.
@@ -224,16 +182,22 @@ impl Cluster {
             command.args(["--replication", replicas]);
         }
         for set in &self.options.sets {
-            command.args(["--set", set]);
+            command.args(["--set", &set.replace("{dir}", &self.dir.to_string_lossy())]);
         }
         command
     }
 
     /// Sends SIGKILL and waits for the process to exit.
     pub fn kill9(&mut self) {
-        let mut running = self.running.take().expect("the cluster runs");
-        running.child.kill().expect("SIGKILL");
-        running.child.wait().expect("wait for the process");
+        let mut child = self.take_child();
+        child.kill().expect("SIGKILL");
+        child.wait().expect("wait for the process");
+    }
+
+    fn take_child(&mut self) -> Child {
+        self.assert_unshared();
+        self.running = None;
+        self.child.take().expect("the cluster runs")
     }
 
     /// Ends a test that has destroyed the only copy of some data. The final fsck must report that.
@@ -246,17 +210,18 @@ impl Cluster {
 
     /// Sends a signal to the process.
     pub fn signal(&self, signal: Signal) {
+        self.assert_unshared();
         send_signal(self.pid(), signal);
     }
 
     /// The process id.
     pub fn pid(&self) -> u32 {
-        let running = self.running.as_ref().expect("the cluster runs");
-        running.child.id()
+        self.running.as_ref().expect("the cluster runs").pid
     }
 
     /// Pauses all servers and the mount for `time`, like a suspended machine.
     pub fn pause(&self, time: Duration) {
+        self.assert_unshared();
         pause(self.pid(), time);
     }
 
@@ -268,8 +233,7 @@ impl Cluster {
 
     /// Waits for the process to exit, and asserts success.
     pub fn wait_for_exit(&mut self) {
-        let mut running = self.running.take().expect("the cluster runs");
-        let status = running.child.wait().expect("wait for the process");
+        let status = self.take_child().wait().expect("wait for the process");
         assert!(
             status.success(),
             "stopping failed with {status}: {}",
@@ -279,15 +243,14 @@ impl Cluster {
 
     /// Waits for the process to exit, and returns its exit code and stderr.
     pub fn wait_for_failure(&mut self) -> Refused {
-        let mut running = self.running.take().expect("the cluster runs");
-        let status = running.child.wait().expect("wait for the process");
+        let status = self.take_child().wait().expect("wait for the process");
         let (code, text) = (status.code(), self.errors());
         Refused { code, text }
     }
 
     /// The mount point.
     pub fn mountpoint(&self) -> PathBuf {
-        self.temp.path().join("mnt")
+        self.home.join("mnt")
     }
 
     /// The data directory.
@@ -390,13 +353,19 @@ impl Cluster {
     /// Like [`Cluster::mount_again`], with `-o` options.
     pub fn mount_again_with(&self, options: &str) -> SecondMount {
         let dir = tempfile::tempdir().expect("a mount point");
-        SecondMount::start(self.om_address(), dir, options)
+        self.adopt(SecondMount::start(self.om_address(), dir, options))
     }
 
-    /// Returns the cluster's log, across restarts.
+    /// Returns the cluster's log, across restarts. That of a shared cluster begins with this test.
     pub fn log(&self) -> String {
-        let log = fs::read(self.dir.join("ozone.log")).unwrap_or_default();
-        String::from_utf8_lossy(&log).into_owned()
+        let log = fs::read(self.log_file()).unwrap_or_default();
+        let start = self.turn.as_ref().map_or(0, Turn::log_start);
+        // A log that has become shorter was rotated.
+        String::from_utf8_lossy(log.get(start..).unwrap_or(&log)).into_owned()
+    }
+
+    fn log_file(&self) -> PathBuf {
+        self.dir.join("ozone.log")
     }
 
     /// Returns the process's stderr since its last start.
@@ -405,7 +374,7 @@ impl Cluster {
     }
 
     fn error_file(&self) -> PathBuf {
-        self.temp.path().join("stderr")
+        self.home.join("stderr")
     }
 
     fn log_tail(&self) -> String {
@@ -427,21 +396,25 @@ pub fn cluster_dir(prefix: &str) -> TempDir {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
+        let stray_names = self.stray_names();
         let mut fsck = FsckOutcome::default();
-        if let Some(mut running) = self.running.take() {
-            if responds(running.child.id()) {
+        if let Some(mut child) = self.child.take() {
+            if responds(child.id()) {
                 fsck = FsckOutcome::of(&self.site_file());
             }
-            let _ = running.child.kill();
-            let _ = running.child.wait();
+            let _ = child.kill();
+            let _ = child.wait();
         }
         if std::thread::panicking() {
             eprintln!("end of the cluster's log:\n{}", self.log_tail());
         }
         // Fails harmlessly if nothing is mounted.
-        let _ = umount2(&self.mountpoint(), MntFlags::MNT_DETACH);
+        let _ = umount2(&self.temp.path().join("mnt"), MntFlags::MNT_DETACH);
         assert_no_panic(&self.errors());
         fsck.assert_clean();
+        if let Some(turn) = self.turn.take() {
+            turn.end(&stray_names);
+        }
     }
 }
 
@@ -474,76 +447,6 @@ impl Drop for Paused {
     fn drop(&mut self) {
         // The test may have killed the process.
         let _ = kill(Pid::from_raw(self.0.cast_signed()), Signal::SIGCONT);
-    }
-}
-
-/// An `ozone mount` process. Killed and unmounted on drop.
-pub struct SecondMount {
-    child: Child,
-    dir: TempDir,
-}
-
-impl SecondMount {
-    /// Pauses the process for `time`, like a suspended machine.
-    pub fn pause(&self, time: Duration) {
-        pause(self.pid(), time);
-    }
-
-    /// Sends a signal to the process.
-    pub fn signal(&self, signal: Signal) {
-        send_signal(self.guard_pid(), signal);
-    }
-
-    /// Mounts the namespace of the OM at `om` on `dir`, with options as for `-o`.
-    pub fn start(om: &str, dir: TempDir, options: &str) -> Self {
-        let mut command = Command::new(binary());
-        command
-            .args(["mount", om])
-            .arg(dir.path())
-            .args(["-o", options]);
-        Self::spawn(command, dir)
-    }
-
-    /// Runs a command that mounts on `dir`.
-    pub fn spawn(mut command: Command, dir: TempDir) -> Self {
-        let child = command
-            .stdin(Stdio::null())
-            .spawn()
-            .expect("the binary starts");
-        let mount = Self { child, dir };
-        wait_for(START_TIMEOUT, || match is_mounted(mount.path()) {
-            true => Ok(()),
-            false => Err("the second mount did not come up".to_owned()),
-        });
-        mount
-    }
-
-    /// The id of the process that serves the mount.
-    pub fn pid(&self) -> u32 {
-        server_of(self.guard_pid())
-    }
-
-    /// The process id of the command, which the cluster shows for the mount.
-    pub fn guard_pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// The mount point.
-    pub fn path(&self) -> &Path {
-        self.dir.path()
-    }
-
-    /// Sends SIGKILL and waits for the process to exit.
-    pub fn kill9(&mut self) {
-        kill_child(&mut self.child).expect("SIGKILL");
-    }
-}
-
-impl Drop for SecondMount {
-    fn drop(&mut self) {
-        let _ = kill_child(&mut self.child);
-        // Fails harmlessly if nothing is mounted.
-        let _ = umount2(self.path(), MntFlags::MNT_DETACH);
     }
 }
 

@@ -1,0 +1,19 @@
+#!/usr/bin/env bash
+# Runs a command, usually `cargo nextest run`, with a pool of the clusters that tests share (tests/src/cluster/pool.rs).
+#
+# The pool gets its own mount namespace, so that its mounts end with it. Each test copies that namespace when it starts,
+# and receives the mounts of later clusters because they are marked as shared.
+set -uo pipefail
+scripts=$(dirname "$0")
+pool=${CARGO_TARGET_DIR:-$scripts/../target}/debug/ozone-test-pool
+# shellcheck source=test-namespace.sh
+source "$scripts/test-namespace.sh"
+
+scratch=$(mktemp -d -t oz.XXXX) || exit 1
+trap 'rm -rf "$scratch"' EXIT
+[[ -z ${KEEP_DATA:-} ]] || trap - EXIT
+
+if fits_in_memory; then source=("${TMPFS[@]}"); else source=(--bind "$scratch"); fi
+# Only the pool uses the directory. The tests make their own.
+unshare "${NAMESPACES[@]}" sh -c "mount ${source[*]@Q} --make-shared \"\$0\" && TMPDIR=\$0 exec \"\$@\"" "$scratch" \
+  "$pool" env TMPDIR="${TMPDIR:-/tmp}" "$@"
