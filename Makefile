@@ -14,9 +14,10 @@ DIST_BIN := $(if $(filter no,$(PGO)),$(RELEASE),$(CARGO_TARGET_DIR)/pgo)/ozone
 ARM_BIN := $(CARGO_TARGET_DIR)/aarch64-unknown-linux-gnu/$(PROFILE:dev=debug)/ozone
 # Small incremental builds spend much time in the kernel, so more jobs than cores keep these busy.
 TEST_CONFIG := $(if $(filter no,$(OPTIMIZE)),--config .cargo/unoptimized.toml --jobs $(shell expr 2 \* $$(nproc)))
-# Huge pages for rustc's allocator save a sixth of a rebuild. Not exported: the servers would read it too.
-BUILD_ENV := MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1
+# Huge pages for rustc's allocator save a sixth of a rebuild. Only builds get the setting: the servers would read it too.
+export BUILD_ENV := MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1
 BUILD := $(BUILD_ENV) cargo build
+LINT_TOOLS := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ozone-tools/lint
 
 .PHONY: help setup tools long-tools build test-binaries up demo manual dist-binary dist check lint docs deny advisories doctests root test long-test upgrade-test erasure-test object-store-test conformance conformance-tools posix-test hadoop-test container-test kubernetes-test csi-test aarch64 portability-test s3-clients site-test one simulate soak bench bench-scm
 
@@ -24,8 +25,9 @@ help:
 	@echo 'make up      set up, build, and run a mounted cluster   (DIR=$(DIR) MOUNT=$(MOUNT) ARGS="--datanodes 1")'
 	@echo '             PROFILE=release   as in packages: faster, but compiled separately'
 	@echo 'make demo    run nine servers as separate processes, and kill the leaders during a copy'
-	@echo 'make test    set up, and run the checks and tests; without root, it names the tests that it skips'
-	@echo 'make long-test   run the tests of .config/long-tests.txt, which "make test" leaves out'
+	@echo 'make test    set up, and run the tests; without root, it names the tests that it skips'
+	@echo 'make lint    check the formatting, lints and types of the Rust, Python, shell and console code'
+	@echo 'make long-test   run the tests in the folders named long, which "make test" leaves out'
 	@echo 'make conformance   run the S3 clients, pjdfstest, fsx, the contract tests of Hadoop, Spark and DistCp, and the next four; needs root   (OPERATIONS=10000 SEED=)'
 	@echo 'make container-test   build the image, and run it with podman and Compose; needs root   (STEPS="up single compose down")'
 	@echo 'make kubernetes-test   install the charts on a node in a sandbox; needs root   (STEPS="up image install s3 volumes outage lost_volume down")'
@@ -109,7 +111,10 @@ lint: setup
 	@scripts/setup.sh lint
 	cargo fmt --all --check
 	grep -rlE '^#!.*(bash|/sh)|^# shellcheck shell' .ci deploy findings scripts tests | xargs shellcheck -x -P SCRIPTDIR --severity=warning
-	cargo clippy --workspace --all-targets -- -D warnings
+	$(LINT_TOOLS)/bin/ruff check --no-cache --config .config/ruff.toml
+	PYTHONPATH=$(LINT_TOOLS) python3 -m mypy --cache-dir "$(CARGO_TARGET_DIR)/mypy" scripts findings
+	cd recon/console && npm ci --silent --include=dev --ignore-scripts --prefer-offline && npm run --silent check
+	$(BUILD_ENV) cargo clippy --workspace --all-targets -- -D warnings
 
 docs: setup
 	UPDATE_DOCS=1 cargo test -p ozone-common --lib metric::
@@ -125,9 +130,8 @@ advisories:
 	@scripts/setup.sh deny
 	cargo deny --all-features check advisories
 
-# nextest does not run these.
 doctests: setup
-	cargo test --workspace --doc --no-fail-fast
+	@scripts/doctests.sh
 
 check: setup lint
 	cargo test --workspace --lib --bins

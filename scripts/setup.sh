@@ -4,9 +4,9 @@
 #   dist         packaging tools
 #   pgo          the tools of profile-guided optimisation, and of its training
 #   manual       mdBook, without the tools of the build
-#   test         the tools of `make test`, from Debian, crates.io, PyPI and Maven Central
-#   long-test    also a browser, MinIO, backup programs and Kubernetes' API server
-#   lint         ShellCheck
+#   test         the tools of `make test` with a browser, from Debian, crates.io, PyPI and Maven Central
+#   long-test    also MinIO, backup programs and Kubernetes' API server
+#   lint         ShellCheck, Ruff and mypy
 #   deny         cargo-deny
 #   conformance  the outside suites
 #   csi          csi-sanity, built by Go
@@ -60,6 +60,7 @@ require() {
 }
 
 require_python() { require Python 3.15 python3 --version; }
+require_node() { require Node.js 26 node --version; }
 
 # Installs packages from PyPI in a directory of the tools, anew if they or Python have changed. Arguments: its name, the packages.
 install_from_pypi() {
@@ -249,7 +250,10 @@ if [[ $1 == pgo ]]; then
   exit 0
 fi
 if [[ $1 == lint ]]; then
+  require_python
+  require_node
   install shellcheck
+  install_from_pypi lint ruff==0.17.9 mypy==2.5.0
   exit 0
 fi
 if [[ $1 == deny ]]; then
@@ -260,9 +264,12 @@ install dpkg-dev
 [[ $1 == *test ]] || exit 0
 
 require_python
+require_node
 require GCC 16 gcc -dumpversion
 install acl attr curl e2fsprogs git iproute2 openssl procps protobuf-compiler python3 rsync shellcheck sqlite3 tzdata xz-utils \
   krb5-kdc krb5-admin-server krb5-user liblmdb0
+# The console's tests. Chromium draws no text without a font.
+install chromium fonts-dejavu-core
 install_java client
 # tests/src/s3/tools.rs uses this copy.
 install_from_pypi boto3 "${BOTO3[@]}"
@@ -290,6 +297,3 @@ install_from_pypi events aws-lambda-powertools==3.42.3 pydantic==2.14.4
 # An issuer of tokens, and the programs that exchange them. tests/tests/s3/sign_in.rs runs them.
 install_environment sign-in bin/kube-apiserver kubernetes-server=1.34 etcd rclone=1.73
 install_from_pypi sign-in/python "${BOTO3[@]}" "$PYARROW" obstore==0.12.1
-# The console's tests. Chromium draws no text without a font.
-install chromium fonts-dejavu-core
-require Node.js 26 node --version

@@ -16,16 +16,16 @@ const BLOCK: (i64, i64) = (1, 7);
 const APPEND: usize = 64 << 10;
 
 /// Appends to one block of a pipeline on faulty disks.
-struct Appender {
-    fixture: Fixture,
+pub(crate) struct Appender {
+    pub(crate) fixture: Fixture,
     /// In the order of the members.
-    disks: [Arc<FaultyDisk>; 3],
+    pub(crate) disks: [Arc<FaultyDisk>; 3],
     acknowledged: Vec<u8>,
 }
 
 impl Appender {
     /// Returns once all members have applied a first append.
-    async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         let disks = [(); 3].map(|()| FaultyDisk::with_power_cuts(Arc::new(RealDisk)));
         let start_one = async |scm: &FakeScm, dir: &Path, number: usize| {
             start_on(scm, dir, disks[number].clone()).await
@@ -47,7 +47,7 @@ impl Appender {
     }
 
     /// Sends the next chunk with its commit to `head`. The response to a failed write is empty.
-    async fn send(&mut self, head: Uuid) -> WriteChunkResponseProto {
+    pub(crate) async fn send(&mut self, head: Uuid) -> WriteChunkResponseProto {
         let offset = self.acknowledged.len() as u64;
         let (bytes, mut client) = (data(APPEND, offset), self.fixture.client(head).await);
         let rest = self.fixture.details(&self.fixture.others(head));
@@ -64,7 +64,7 @@ impl Appender {
         response
     }
 
-    async fn append(&mut self) -> WriteChunkResponseProto {
+    pub(crate) async fn append(&mut self) -> WriteChunkResponseProto {
         until("a commit", async || {
             let leader = self.fixture.leader().await;
             Some(self.send(leader).await).filter(|it| it.committed_block_length.is_some())
@@ -73,7 +73,7 @@ impl Appender {
     }
 
     /// Waits until each member serves all acknowledged bytes.
-    async fn await_replicas(&self) {
+    pub(crate) async fn await_replicas(&self) {
         for member in &self.fixture.members {
             until("the acknowledged bytes", async || {
                 let read = self.fixture.read(*member, BLOCK).await;
@@ -83,7 +83,7 @@ impl Appender {
         }
     }
 
-    async fn cut_power(&mut self, cut: PowerCut) {
+    pub(crate) async fn cut_power(&mut self, cut: PowerCut) {
         let fixture = &mut self.fixture;
         self.disks.iter().for_each(|disk| disk.power_off());
         fixture.datanodes.clear();
@@ -158,32 +158,4 @@ async fn a_follower_stores_a_chunk_and_redirects_its_commit() {
         (refusal.leader_uuid == Some(leader.to_string())).then_some(())
     })
     .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_power_cut_at_each_step_of_an_append_loses_no_acknowledged_byte() {
-    // The steps are the write and the fsync of the block, and then those of the log.
-    for steps in 0.. {
-        let mut appender = Appender::start().await;
-        let leader = appender.fixture.leader().await;
-        for disk in &appender.disks {
-            disk.power_off_after(steps);
-        }
-        let is_acknowledged = appender.send(leader).await.committed_block_length.is_some();
-        appender
-            .cut_power(if is_acknowledged {
-                PowerCut::Clean
-            } else {
-                PowerCut::Random(steps)
-            })
-            .await;
-        appender.await_replicas().await;
-        // A commit without its data would refuse all further chunks.
-        appender.append().await;
-        appender.await_replicas().await;
-        if is_acknowledged {
-            return;
-        }
-        assert!(steps < 8, "no append is acknowledged");
-    }
 }

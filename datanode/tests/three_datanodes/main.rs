@@ -13,6 +13,7 @@ mod disk_faults;
 mod fixture;
 mod flushes;
 mod hadoop_writes;
+mod long;
 mod rejoin;
 mod replay;
 mod writing;

@@ -100,9 +100,9 @@ fn the_last_layout_keeps_no_draft() {
 /// A bucket with the object `dir/good` of 8 bytes, and the draft `dir/half` of 3 bytes. The session of its writer has just
 /// ended, and the leader has not marked it yet.
 struct Rig {
-    om: Om,
-    root: DirRef,
-    session: u64,
+    pub(crate) om: Om,
+    pub(crate) root: DirRef,
+    pub(crate) session: u64,
     draft: Option<InodeRef>,
     _dir: tempfile::TempDir,
 }

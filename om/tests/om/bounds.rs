@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use ozone_om::ops::{self, session};
 use ozone_om::state::content::file_map;
-use ozone_om::state::limits::MAX_DEPTH;
 use ozone_om::state::{namespace, reads};
 use ozone_om::tables;
 use ozone_om::workers::{Horizon, deletable_blocks};
@@ -150,7 +149,7 @@ fn a_fragmented_file_is_truncated_and_punched_in_bounded_steps() {
 }
 
 /// Returns how many of 1,000 copies of a change one batch applies or refuses.
-fn answered_parts(om: &mut Om, session: u64, change: batch_part::Change) -> usize {
+pub(crate) fn answered_parts(om: &mut Om, session: u64, change: batch_part::Change) -> usize {
     let part = BatchPart {
         change: Some(change),
         ..Default::default()
@@ -159,7 +158,7 @@ fn answered_parts(om: &mut Om, session: u64, change: batch_part::Change) -> usiz
 }
 
 /// Returns the outcomes of a batch that may end early.
-fn answered(om: &mut Om, session: u64, parts: Vec<BatchPart>) -> Vec<BatchOutcome> {
+pub(crate) fn answered(om: &mut Om, session: u64, parts: Vec<BatchPart>) -> Vec<BatchOutcome> {
     let batch = BatchRequest {
         parts,
         ..Default::default()
@@ -186,62 +185,6 @@ fn a_batch_of_small_commits_to_a_fragmented_file_ends_early() {
         ..Default::default()
     });
     assert_eq!(answered_parts(&mut om, session, commit), 10);
-}
-
-fn mkdir(dir: DirRef, object_id: u64) -> BatchPart {
-    let create = CreateRequest {
-        dir: Some(dir),
-        name: object_id.to_string().into(),
-        kind: InodeKind::Directory.into(),
-        exclusive: true,
-        object_id,
-        ..Default::default()
-    };
-    BatchPart {
-        change: Some(batch_part::Change::Create(create)),
-        ..Default::default()
-    }
-}
-
-/// Creates a chain of directories below `dir`, and returns the last.
-fn chain(om: &mut Om, session: u64, mut dir: DirRef, depth: usize) -> DirRef {
-    let first = om.reserve(session, 5000);
-    let chain = (first..).take(depth).map(|id| {
-        let part = mkdir(dir, id);
-        dir.parent_id = id;
-        part
-    });
-    for parts in chain.collect::<Vec<_>>().chunks(20) {
-        let outcomes = om.batch(session, parts.to_vec());
-        assert!(outcomes.iter().all(|outcome| outcome.inode.is_some()));
-    }
-    dir
-}
-
-#[test]
-fn a_batch_of_creates_in_a_directory_that_is_too_deep_ends_early() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut om = Om::open(dir.path());
-    let (root, session) = om.bucket();
-    let deepest = chain(&mut om, session, root, MAX_DEPTH + 1);
-    let refused = mkdir(deepest, om.reserve(session, 1)).change.unwrap();
-    assert_eq!(answered_parts(&mut om, session, refused), 25);
-}
-
-#[test]
-fn a_batch_of_creates_in_many_deep_directories_ends_early() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut om = Om::open(dir.path());
-    let (root, session) = om.bucket();
-    let deep = chain(&mut om, session, root, MAX_DEPTH - 10);
-    let first = om.reserve(session, 2000);
-    let ids = first..first + 1000;
-    let siblings = ids.clone().map(|id| mkdir(deep, id)).collect();
-    assert_eq!(om.batch(session, siblings).len(), 1000);
-    let children = ids.map(|parent_id| mkdir(DirRef { parent_id, ..deep }, parent_id + 1000));
-    let outcomes = answered(&mut om, session, children.collect());
-    assert!(outcomes.iter().all(|outcome| outcome.inode.is_some()));
-    assert!(outcomes.len() < 1000);
 }
 
 #[test]

@@ -22,8 +22,8 @@ use crate::versions::{list, remove, set_versioning};
 const UNIT: i64 = 3 << 20;
 
 struct Rig {
-    om: Om,
-    session: u64,
+    pub(crate) om: Om,
+    pub(crate) session: u64,
     _dir: tempfile::TempDir,
 }
 

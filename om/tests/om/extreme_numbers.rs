@@ -5,8 +5,6 @@ use std::collections::HashSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
-use ozone_kv::Keys;
-use ozone_om::replica::state::OmState;
 use ozone_om::state::content::file_map;
 use ozone_om::state::namespace;
 use ozone_om::{ops, tables};
@@ -14,7 +12,6 @@ use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::*;
-use ozone_raft::StateMachine;
 use ozone_tables::{Counter, NextIdKey};
 use prost::Message;
 
@@ -26,7 +23,7 @@ use crate::wire;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns variants of the request, each with an extreme value in one present or absent numeric field.
-fn hostile(request: &OmRequest) -> Vec<OmRequest> {
+pub(crate) fn hostile(request: &OmRequest) -> Vec<OmRequest> {
     let plain = request.encode_to_vec();
     let mut seen = HashSet::from([plain.clone()]);
     let all = wire::with_hostile_numbers(&wire::parse(&plain).unwrap());
@@ -39,7 +36,7 @@ fn hostile(request: &OmRequest) -> Vec<OmRequest> {
 }
 
 /// Runs a request, and describes its panic, fault or excessive duration, if any.
-fn failure_of(run: impl FnOnce() -> Result<(), String>) -> Option<String> {
+pub(crate) fn failure_of(run: impl FnOnce() -> Result<(), String>) -> Option<String> {
     let started = Instant::now();
     let outcome = catch_unwind(AssertUnwindSafe(run));
     match outcome {
@@ -52,71 +49,20 @@ fn failure_of(run: impl FnOnce() -> Result<(), String>) -> Option<String> {
     }
 }
 
-fn accept_refusal<T>(outcome: ozone_om::Result<T>) -> Result<(), String> {
+pub(crate) fn accept_refusal<T>(outcome: ozone_om::Result<T>) -> Result<(), String> {
     match outcome {
         Err(fault) if !fault.is_refusal() => Err(fault.to_string()),
         _ => Ok(()),
     }
 }
 
-fn check(all: &[(OmRequest, String)]) {
+pub(crate) fn check(all: &[(OmRequest, String)]) {
     let examples: Vec<_> = all.iter().take(5).collect();
     assert!(
         all.is_empty(),
         "{} failed requests: {examples:#?}",
         all.len()
     );
-}
-
-#[test]
-fn no_number_in_a_write_crashes_the_om() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut fixture = fixture(dir.path());
-    for body in [
-        fixture.file_writes(),
-        fixture.key_writes(),
-        fixture.block_writes(),
-    ]
-    .concat()
-    {
-        let plain = fixture.request(body);
-        let outcome = fixture.try_change(&plain);
-        assert!(outcome.is_ok(), "{outcome:?}: {plain:?}");
-    }
-    let changes = fixture.changes();
-    for body in &changes {
-        let plain = fixture.request(body.clone());
-        let tried = hostile(&plain);
-        assert!(tried.len() > 5, "{plain:?}");
-        let each = tried.into_iter().filter_map(|request| {
-            let fault = failure_of(|| accept_refusal(fixture.try_change(&request)))?;
-            Some((request, fault))
-        });
-        check(&each.collect::<Vec<_>>());
-    }
-    // Now apply the requests in sequence, so that their effects accumulate.
-    for body in &changes {
-        for request in hostile(&fixture.request(body.clone())) {
-            let fault = failure_of(|| {
-                let applied = fixture.om.log(request.clone());
-                applied.map(drop).map_err(|fault| fault.to_string())
-            });
-            check(
-                &fault
-                    .map(|fault| (request, fault))
-                    .into_iter()
-                    .collect::<Vec<_>>(),
-            );
-        }
-    }
-    fixture.om.purge();
-    fixture.om.state.flush().unwrap();
-    let log = std::mem::take(&mut fixture.om.log);
-    drop(fixture);
-    let again = OmState::open(dir.path(), 4).unwrap();
-    let store = again.store().unwrap();
-    assert!(tables::VOLUME.any(&store, &Keys::all()).unwrap());
-    assert!(log.len() > 1000, "{} requests", log.len());
 }
 
 #[test]

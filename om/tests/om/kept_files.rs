@@ -61,8 +61,8 @@ pub(crate) fn usage(om: &Om, root: DirRef) -> Amount {
 
 /// A bucket with three copies that keeps files for a day, and no session.
 struct Rig {
-    om: Om,
-    root: DirRef,
+    pub(crate) om: Om,
+    pub(crate) root: DirRef,
     _dir: tempfile::TempDir,
 }
 

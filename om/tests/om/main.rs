@@ -22,6 +22,7 @@ mod kept_files;
 mod lifecycle;
 mod locations;
 mod locks;
+mod long;
 mod losses;
 mod multipart;
 mod object_lock;

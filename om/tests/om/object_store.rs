@@ -316,8 +316,8 @@ impl Random {
 
 /// A bucket and its expected content: the block of each key.
 struct Model {
-    om: Om,
-    root: DirRef,
+    pub(crate) om: Om,
+    pub(crate) root: DirRef,
     session: u64,
     keys: BTreeMap<String, u64>,
     next_block: u64,

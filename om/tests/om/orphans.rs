@@ -15,9 +15,9 @@ const FULL: Status = Status::QuotaExceeded;
 
 /// A bucket with the directories `home/tmp`.
 struct Rig {
-    om: Om,
-    session: u64,
-    root: DirRef,
+    pub(crate) om: Om,
+    pub(crate) session: u64,
+    pub(crate) root: DirRef,
     home: DirRef,
     tmp: DirRef,
     _dir: tempfile::TempDir,

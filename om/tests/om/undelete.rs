@@ -75,8 +75,8 @@ pub(crate) fn undelete(path: &str, to: &str, names: Vec<DeletedName>) -> Undelet
 
 /// A bucket that keeps deleted files, and in which all users may create.
 struct Rig {
-    om: Om,
-    root: DirRef,
+    pub(crate) om: Om,
+    pub(crate) root: DirRef,
     _dir: tempfile::TempDir,
 }
 

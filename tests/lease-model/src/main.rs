@@ -5,6 +5,8 @@
 
 mod checker;
 mod delegations;
+#[cfg(test)]
+mod long;
 mod mount;
 mod om;
 mod rules;
@@ -202,11 +204,5 @@ mod tests {
             checker::check(&config, 60_000).fault,
             Some((world::Fault::Deadlock, _))
         ));
-    }
-
-    #[test]
-    fn every_rule_is_needed() {
-        assert!(matrix(&scenarios::all(), 60_000));
-        assert!(matrix(&delegations::scenarios::all(), 60_000));
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ozone_tests::content::{bytes, write_durably};
-use ozone_tests::corrupt::{find, flip, tear};
+use ozone_tests::corrupt::{find, flip};
 use ozone_tests::refused::{assert_logged, assert_refused};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, Refused};
@@ -27,7 +27,7 @@ fn blocks(cluster: &Cluster, datanode: usize) -> Vec<PathBuf> {
 }
 
 /// Returns the open log segment of the only Raft group under `dir`.
-fn log_in(dir: &Path) -> PathBuf {
+pub(crate) fn log_in(dir: &Path) -> PathBuf {
     let logs = find(dir, &|path: &Path| {
         let name = path.file_name().unwrap().to_string_lossy();
         name.starts_with("log_inprogress_")
@@ -140,7 +140,7 @@ fn reads_fail_over_from_a_corrupt_replica() {
 }
 
 /// Starts a cluster and adds entries to each server's Raft log.
-fn with_logs() -> (Cluster, PathBuf, Vec<u8>) {
+pub(crate) fn with_logs() -> (Cluster, PathBuf, Vec<u8>) {
     let cluster = Cluster::start(ClusterOptions::single_replica());
     let file = cluster.bucket("vol", "bucket").join("f");
     // Too large to be stored inline.
@@ -204,22 +204,4 @@ fn a_corrupt_pipeline_log_is_reported_and_left_unchanged() {
     write_durably(&other, &content).unwrap();
     assert!(fs::read(&other).unwrap() == content, "wrong bytes");
     assert!(fs::read(&file).unwrap() == content, "wrong bytes");
-}
-
-#[test]
-fn a_torn_log_tail_is_truncated_without_data_loss() {
-    let (mut cluster, file, mut content) = with_logs();
-    for (n, server) in ["om", "scm", "datanode-1"].into_iter().enumerate() {
-        cluster.kill9();
-        let torn = log_in(&cluster.dir().join(server));
-        tear(&torn);
-        cluster.restart();
-        assert_logged(&cluster.log(), &["WARN", torn.to_str().unwrap()]);
-        assert!(fs::read(&file).unwrap() == content, "wrong bytes");
-        content = bytes(n as u64, 1 << 20);
-        write_durably(&file, &content).unwrap();
-        cluster.kill9();
-        cluster.restart();
-        assert!(fs::read(&file).unwrap() == content, "wrong bytes");
-    }
 }

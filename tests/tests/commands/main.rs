@@ -3,17 +3,15 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod bad_input;
-mod bench;
 mod bucket_links;
 mod clones;
-mod conformance;
 mod diagnosis;
-mod encryption;
 mod examples;
 mod freon;
 mod gdpr;
 mod history;
 mod key_commands;
+mod long;
 mod mirrors;
 mod mount_paths;
 mod om_checksum;
@@ -21,14 +19,11 @@ mod owner_usage;
 mod ozone_fs;
 mod ozone_fs_tools;
 mod packages;
-mod recovery_drill;
 mod rights;
 mod shell_and_mount;
 mod snapshot_diffs;
-mod snapshot_model;
 mod snapshot_refusals;
 mod snapshot_restore;
-mod snapshot_schedules;
 mod snapshots;
 mod tampering;
 mod terminal;

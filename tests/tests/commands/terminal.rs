@@ -1,16 +1,14 @@
 //! Progress bars, the interactive shell and completion.
 
-use std::fs;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
 use ozone_tests::Cluster;
 use ozone_tests::cluster::binary;
-use ozone_tests::content::bytes;
 use ozone_tests::shell::run;
 
 /// Runs `ozone sh` on a pseudo-terminal, types `input`, asserts success, and returns the output.
-fn on_terminal(cluster: &Cluster, arguments: &str, input: &str) -> String {
+pub(crate) fn on_terminal(cluster: &Cluster, arguments: &str, input: &str) -> String {
     let (ozone, om) = (binary(), cluster.om_address());
     let line = format!("stty cols 80 rows 24; {ozone:?} -D ozone.om.address={om} sh {arguments}");
     let mut child = Command::new("script")
@@ -26,30 +24,6 @@ fn on_terminal(cluster: &Cluster, arguments: &str, input: &str) -> String {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{arguments}: {text}");
     text
-}
-
-#[test]
-fn transfers_draw_a_progress_bar_on_a_terminal_and_none_in_a_pipe() {
-    let cluster = Cluster::shared();
-    let vol = cluster.volume();
-    cluster.bucket(&vol, "bucket");
-    let file = cluster.scratch().join("file");
-    fs::write(&file, bytes(1, 3 << 20)).unwrap();
-    for transfer in [
-        format!("key put {vol}/bucket/@ {}", file.display()),
-        format!("key get --force {vol}/bucket/@ {}", file.display()),
-        // With the same replication, a copy transfers no data.
-        format!("key cp -t RATIS -r ONE {vol}/bucket @ @-copy"),
-        format!("key rewrite -t RATIS -r ONE {vol}/bucket/@"),
-    ] {
-        let shown = on_terminal(&cluster, &transfer.replace('@', "shown"), "");
-        assert!(shown.contains("/3.00 MiB"), "{transfer}: {shown:?}");
-        let transfer = transfer.replace('@', "piped");
-        let words: Vec<_> = ["sh"].into_iter().chain(transfer.split(' ')).collect();
-        let piped = cluster.ozone(&words);
-        let is_silent = piped.stdout.is_empty() && piped.stderr.is_empty();
-        assert!(piped.status.success() && is_silent, "{transfer}: {piped:?}");
-    }
 }
 
 #[test]

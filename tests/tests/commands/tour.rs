@@ -1,7 +1,6 @@
 //! Runs the README's tour and the guide's example verbatim, and the failover demo.
 
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 
 use ozone_tests::cluster::binary;
@@ -76,16 +75,4 @@ fn the_page_section_on_several_users_runs_verbatim() {
         "{output:?}"
     );
     assert_eq!(stdout.matches("the plan").count(), 1, "{stdout}");
-}
-
-#[test]
-fn the_failover_demo_completes_its_copy() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let mut demo = Command::new(root.join("scripts/failover-demo.sh"));
-    let output = demo.arg(binary()).arg(root.join("om")).output().unwrap();
-    let stdout = String::from_utf8_lossy(&output.stdout);
-    assert!(
-        output.status.success() && stdout.contains("files are equal"),
-        "{output:?}"
-    );
 }

@@ -5,6 +5,8 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod long;
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -23,19 +25,18 @@ const SOURCES: [&str; 7] = [
     "src",
     "test",
 ];
-const MAX_COMPRESSED_BYTES: usize = 500_000;
 const SECURITY: &str = "ozone.security.enabled=true";
 
-fn console() -> PathBuf {
+pub(crate) fn console() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../recon/console")
 }
 
 /// Returns the standard output of a command that must succeed.
-fn output(command: &mut Command) -> Vec<u8> {
+pub(crate) fn output(command: &mut Command) -> Vec<u8> {
     let program = command.get_program().display().to_string();
     let done = command
         .output()
-        .unwrap_or_else(|error| panic!("cannot run {program}: {error}: run make long-tools"));
+        .unwrap_or_else(|error| panic!("cannot run {program}: {error}: run make tools"));
     let [printed, errors] = [&done.stdout, &done.stderr].map(|text| String::from_utf8_lossy(text));
     assert!(
         done.status.success(),
@@ -45,7 +46,7 @@ fn output(command: &mut Command) -> Vec<u8> {
 }
 
 /// Copies the sources and installs their packages. Tests run concurrently, so each has its own copy.
-fn install() -> TempDir {
+pub(crate) fn install() -> TempDir {
     let copy = tempfile::tempdir().unwrap();
     output(
         Command::new("cp")
@@ -101,7 +102,7 @@ fn hide_file_from(cluster: &Cluster, user: &str) {
 }
 
 /// Runs a script of `recon/console/test` against a new cluster. With a `user`, security is on and the key is that user's.
-fn run_in_browser(script: &str, datanodes: u16, user: Option<&str>) -> Cluster {
+pub(crate) fn run_in_browser(script: &str, datanodes: u16, user: Option<&str>) -> Cluster {
     let copy = install();
     let mut sets: Vec<_> = user.iter().map(|_| SECURITY.to_owned()).collect();
     if ["operator.js", "issuer.js"].contains(&script) {
@@ -159,107 +160,6 @@ fn run_in_browser(script: &str, datanodes: u16, user: Option<&str>) -> Cluster {
 }
 
 #[test]
-fn each_page_works_and_is_accessible_at_desktop_and_phone_width() {
-    run_in_browser("pages.js", 3, None);
-}
-
-#[test]
-fn an_uploaded_file_is_found_in_the_mount_deleted_and_restored_by_the_slider() {
-    run_in_browser("files.js", 1, None);
-}
-
-#[test]
-fn a_bucket_is_configured_and_its_files_are_searched_selected_and_shared() {
-    let cluster = run_in_browser("buckets.js", 3, None);
-    for (command, wanted) in [
-        ("bucket info", r#""replicationFactor" : "THREE""#),
-        ("bucket info", r#""encryptionKeyName" : "secret""#),
-        ("bucket info", r#""mode" : "GOVERNANCE""#),
-        ("bucket lifecycle list", r#""days" : 90"#),
-        ("snapshot schedule get", r#""daily" : 7"#),
-    ] {
-        let printed = cluster.sh(&format!("{command} team/plain"));
-        assert!(printed.contains(wanted), "{command}: {printed}");
-    }
-}
-
-#[test]
 fn with_security_a_guest_sees_only_the_sign_in_and_a_user_no_cluster_pages() {
     run_in_browser("secure.js", 1, Some("daemon"));
-}
-
-#[test]
-fn an_administrator_sees_hosts_and_load_and_changes_users_settings_and_muting() {
-    run_in_browser("operator.js", 1, Some("root"));
-}
-
-#[test]
-fn people_sign_in_at_a_real_issuer_by_the_code_flow() {
-    run_in_browser("issuer.js", 1, Some("root"));
-}
-
-#[test]
-fn the_committed_bundle_is_small_and_equals_a_fresh_build() {
-    let copy = install();
-    output(Command::new("node").arg("build.js").current_dir(&copy));
-    let mut compressed = 0;
-    for built in fs::read_dir(copy.path().join("bundle"))
-        .unwrap()
-        .map(Result::unwrap)
-    {
-        let committed = console().join("bundle").join(built.file_name());
-        assert!(
-            fs::read(built.path()).unwrap() == fs::read(&committed).unwrap(),
-            "{} is out of date: run `npm ci && npm run build` in recon/console/",
-            committed.display()
-        );
-        compressed += output(Command::new("gzip").arg("-c").arg(&committed)).len();
-    }
-    println!("the bundle has {compressed} bytes with gzip");
-    assert!(
-        (1..MAX_COMPRESSED_BYTES).contains(&compressed),
-        "{compressed} bytes"
-    );
-}
-
-#[test]
-fn the_sources_are_formatted() {
-    let (copy, check) = (install(), ["run", "prettier", "--", "--check"]);
-    output(Command::new("npm").args(check).current_dir(&copy));
-}
-
-#[test]
-fn the_console_fits_the_types_of_the_api_and_a_misspelt_name_does_not() {
-    // A field of a reply, a parameter, a path and a field of an action.
-    let typos = [
-        ("live.tsx", "mount.leases", "mount.leeses", "leeses"),
-        ("home.tsx", "{ span }", "{ spann: span }", "spann"),
-        ("cluster.tsx", "'pipelines'", "'pipelins'", "pipelins"),
-        ("people.tsx", "names: Number", "naems: Number", "naems"),
-    ];
-    let copy = install();
-    let tool = |name: &str| {
-        let mut command = Command::new(copy.path().join("node_modules/.bin").join(name));
-        command.current_dir(&copy);
-        command
-    };
-    output(
-        tool("openapi-typescript")
-            .arg(console().join("../openapi.json"))
-            .args(["--output", "src/openapi.d.ts"]),
-    );
-    output(&mut tool("tsc"));
-
-    for (page, right, wrong, _) in typos {
-        let path = copy.path().join("src/pages").join(page);
-        let text = fs::read_to_string(&path).unwrap();
-        assert!(text.contains(right), "{page} lacks {right}");
-        fs::write(&path, text.replace(right, wrong)).unwrap();
-    }
-    let checked = tool("tsc").output().unwrap();
-    let errors = String::from_utf8_lossy(&checked.stdout);
-    assert!(!checked.status.success());
-    for (.., name) in typos {
-        assert!(errors.contains(name), "{name} is accepted:\n{errors}");
-    }
 }

@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::fixture::{Background, KEY, TIMEOUT, options, start, store_key};
 
 /// Writes to a file until it is killed, and prints a line once it has begun.
-const WRITER: &str = "
+pub(crate) const WRITER: &str = "
 import os, sys
 file = os.open(sys.argv[1], os.O_WRONLY | os.O_CREAT)
 os.write(file, b'x')
@@ -94,25 +94,6 @@ fn a_mount_that_cannot_store_its_buffer_keeps_a_reader_waiting() {
     assert!(found.command.starts_with("ozone client evict "));
     cluster.signal(Daemon::Datanode(1), Signal::SIGCONT);
     doctor.clears("lease_wait");
-}
-
-#[test]
-fn a_reader_fails_rather_than_pass_writes_that_a_live_mount_cannot_store() {
-    let mut cluster = start(options(1));
-    store_key(&cluster);
-    cluster.start_one(Daemon::Mount);
-    cluster.signal(Daemon::Datanode(1), Signal::SIGSTOP);
-    let (path, mut python) = (format!("{KEY}-new"), Command::new("python3"));
-    python.args(["-c", &WRITER.replace("b'x'", "bytes(1 << 18)")]);
-    python.arg(cluster.mountpoint().join(&path));
-    let mut writer = Background::start(python);
-    writer.await_output();
-    let read = cluster
-        .command(&["sh", "key", "cat", &path])
-        .output()
-        .unwrap();
-    cluster.signal(Daemon::Datanode(1), Signal::SIGCONT);
-    assert!(!read.status.success(), "{} bytes", read.stdout.len());
 }
 
 #[test]

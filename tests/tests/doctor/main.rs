@@ -2,21 +2,8 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod backups;
 mod bundle;
 mod clients;
 mod command;
-mod containers;
-mod datanodes;
-mod disks;
-mod encryption;
-mod evidence;
 mod fixture;
-mod map;
-mod mirrors;
-mod racks;
-mod services;
-mod slowness;
-mod space;
-mod stripes;
-mod times;
+mod long;

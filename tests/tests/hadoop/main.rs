@@ -3,14 +3,8 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod contract;
-mod defaults;
 mod distcp;
-mod encryption;
-mod hsync;
 mod httpfs;
-mod names;
+mod long;
 mod reads;
-mod rpc;
-mod security;
 mod spark;
-mod writes;

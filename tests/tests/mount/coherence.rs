@@ -4,24 +4,21 @@ use std::fs::{self, OpenOptions, Permissions};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use ozone_tests::cluster::{EVICTION_MESSAGE, SecondMount};
-use ozone_tests::content::{number, write_durably};
-use ozone_tests::layout::link_count;
+use ozone_tests::content::write_durably;
 use ozone_tests::ports::free_ports;
-use ozone_tests::wait::SetOnDrop;
 use ozone_tests::{Cluster, metrics};
 
 /// One bucket on two mounts.
-struct TwoMounts {
-    here: PathBuf,
-    there: PathBuf,
-    second: SecondMount,
-    cluster: Cluster,
+pub(crate) struct TwoMounts {
+    pub(crate) here: PathBuf,
+    pub(crate) there: PathBuf,
+    pub(crate) second: SecondMount,
+    pub(crate) cluster: Cluster,
 }
 
-fn setup() -> TwoMounts {
+pub(crate) fn setup() -> TwoMounts {
     setup_with("rw")
 }
 
@@ -40,7 +37,7 @@ fn setup_with(options: &str) -> TwoMounts {
     }
 }
 
-fn names(dir: &Path) -> Vec<String> {
+pub(crate) fn names(dir: &Path) -> Vec<String> {
     let mut names: Vec<_> = fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
@@ -49,55 +46,8 @@ fn names(dir: &Path) -> Vec<String> {
     names
 }
 
-fn absent(path: &Path) -> bool {
+pub(crate) fn absent(path: &Path) -> bool {
     fs::metadata(path).is_err_and(|error| error.kind() == ErrorKind::NotFound)
-}
-
-#[test]
-fn changes_are_immediately_visible_on_a_mount_with_warm_caches() {
-    let mounts = setup();
-    for round in 0..50 {
-        let name = |what: &str| format!("{what}{round}");
-        let (a, b) = (mounts.here.join(name("a")), mounts.there.join(name("a")));
-        // Cache a negative entry on the second mount.
-        assert!(absent(&b) && absent(&b));
-        fs::write(&a, b"first").unwrap();
-        assert_eq!(fs::read(&b).unwrap(), b"first");
-        assert_eq!(fs::metadata(&b).unwrap().len(), 5);
-
-        fs::write(&a, b"second, longer").unwrap();
-        assert_eq!(fs::metadata(&b).unwrap().len(), 14);
-        assert_eq!(fs::read(&b).unwrap(), b"second, longer");
-
-        fs::set_permissions(&a, Permissions::from_mode(0o600)).unwrap();
-        assert_eq!(fs::metadata(&b).unwrap().mode() & 0o777, 0o600);
-
-        let moved = mounts.here.join(name("moved"));
-        assert!(absent(&mounts.there.join(name("moved"))));
-        fs::rename(&a, &moved).unwrap();
-        assert!(absent(&b));
-        assert_eq!(
-            fs::read(mounts.there.join(name("moved"))).unwrap(),
-            b"second, longer"
-        );
-
-        fs::hard_link(&moved, mounts.here.join(name("link"))).unwrap();
-        assert_eq!(
-            fs::metadata(mounts.there.join(name("moved")))
-                .unwrap()
-                .nlink(),
-            link_count(2)
-        );
-        // Now in the opposite direction.
-        fs::remove_file(mounts.there.join(name("link"))).unwrap();
-        assert!(absent(&mounts.here.join(name("link"))));
-        assert_eq!(fs::metadata(&moved).unwrap().nlink(), 1);
-        fs::create_dir(mounts.there.join(name("dir"))).unwrap();
-        assert!(names(&mounts.here.join(name("dir"))).is_empty());
-        fs::write(mounts.here.join(name("dir")).join("inside"), b"x").unwrap();
-        assert_eq!(names(&mounts.there.join(name("dir"))), ["inside"]);
-        assert_eq!(names(&mounts.here), names(&mounts.there));
-    }
 }
 
 #[test]
@@ -191,35 +141,6 @@ fn concurrent_creates_in_one_directory_do_not_wait_for_lease_expiry() {
 }
 
 #[test]
-fn a_mount_sees_its_own_creates_in_a_contended_directory() {
-    let mounts = setup();
-    fs::write(mounts.there.join("x"), b"x").unwrap();
-    let done = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        let _stop_guard = SetOnDrop(&done);
-        scope.spawn(|| {
-            while !done.load(Ordering::Acquire) {
-                fs::rename(mounts.there.join("x"), mounts.there.join("y")).unwrap();
-                fs::rename(mounts.there.join("y"), mounts.there.join("x")).unwrap();
-            }
-        });
-        for n in 0..200 {
-            let created = mounts.here.join(format!("f{n}"));
-            fs::write(&created, b"old").unwrap();
-            assert!(created.exists(), "{n}");
-        }
-    });
-    mounts.cluster.await_delegation(&mounts.here);
-    for n in 0..200 {
-        fs::write(mounts.here.join(format!("f{n}")), b"newer").unwrap();
-    }
-    for n in 0..200 {
-        let found = fs::read(mounts.there.join(format!("f{n}"))).unwrap();
-        assert_eq!(found, b"newer", "{n}");
-    }
-}
-
-#[test]
 fn chown_does_not_revert_a_chmod_from_another_mount() {
     let mounts = setup();
     let (here, there) = (mounts.here.join("f"), mounts.there.join("f"));
@@ -254,77 +175,4 @@ fn a_killed_mount_blocks_writers_only_briefly() {
     fs::write(mounts.here.join("f"), b"2").unwrap();
     // A writer that waits for more than the lease of the dead mount waits for its eviction.
     assert!(!mounts.cluster.log().contains(EVICTION_MESSAGE));
-}
-
-#[test]
-fn reads_are_monotonic() {
-    let mounts = setup();
-    let path = mounts.here.join("counter");
-    write_durably(&path, b"00000000").unwrap();
-    let stop = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            let _stop_guard = SetOnDrop(&stop);
-            for n in 1..300 {
-                let next = mounts.here.join("next");
-                fs::write(&next, format!("{n:08}")).unwrap();
-                fs::rename(&next, &path).unwrap();
-            }
-        });
-        let mut last = String::new();
-        while !stop.load(Ordering::Acquire) {
-            let now = fs::read_to_string(mounts.there.join("counter")).unwrap();
-            assert!(now >= last, "{now} after {last}");
-            last = now;
-        }
-    });
-    assert_eq!(
-        fs::read_to_string(mounts.there.join("counter")).unwrap(),
-        "00000299"
-    );
-}
-
-/// In bytes. Larger than a single kernel read.
-const REMOVED_FILE_SIZE: usize = 300_000;
-
-#[test]
-fn an_open_racing_with_unlink_reads_the_whole_file_or_gets_enoent() {
-    let mounts = setup();
-    let (here, there) = (mounts.here.join("file"), mounts.there.join("file"));
-    let done = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        let reader = scope.spawn(|| {
-            let mut read = 0;
-            while !done.load(Ordering::Acquire) {
-                match fs::File::open(&there) {
-                    Ok(file) => {
-                        // The file may be opened before it is written.
-                        let mut content = vec![0; REMOVED_FILE_SIZE];
-                        let whole = file.metadata().unwrap().len() == REMOVED_FILE_SIZE as u64;
-                        if whole {
-                            file.read_exact_at(&mut content, 0).unwrap();
-                            assert!(content.iter().all(|byte| *byte == b'x'));
-                            read += 1;
-                        }
-                    }
-                    Err(error) => assert_eq!(error.kind(), ErrorKind::NotFound, "{error}"),
-                }
-            }
-            read
-        });
-        let over = SetOnDrop(&done);
-        for round in 0..number("RACES", 100) {
-            fs::write(&here, vec![b'x'; REMOVED_FILE_SIZE]).unwrap();
-            if round % 2 == 0 {
-                fs::remove_file(&here).unwrap();
-            } else {
-                fs::write(mounts.here.join("other"), vec![b'x'; REMOVED_FILE_SIZE]).unwrap();
-                fs::rename(mounts.here.join("other"), &here).unwrap();
-                fs::remove_file(&here).unwrap();
-            }
-        }
-        drop(over);
-        let read = reader.join().unwrap();
-        println!("{read} files were read while they were removed");
-    });
 }

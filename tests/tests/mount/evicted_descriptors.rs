@@ -15,11 +15,11 @@ use crate::locks::program::{Program, wait_until};
 const LARGE_WRITE: &str = "write('x' * 200_000)";
 
 /// One bucket on the cluster's own mount, `here`, and on the mount that the test evicts, `there`.
-struct TwoMounts {
-    here: PathBuf,
-    there: PathBuf,
-    second: SecondMount,
-    cluster: Daemons,
+pub(crate) struct TwoMounts {
+    pub(crate) here: PathBuf,
+    pub(crate) there: PathBuf,
+    pub(crate) second: SecondMount,
+    pub(crate) cluster: Daemons,
 }
 
 impl TwoMounts {

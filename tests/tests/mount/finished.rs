@@ -10,10 +10,10 @@ use std::time::Duration;
 use ozone_tests::s3::S3;
 use ozone_tests::shell::run;
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, ozone_fs};
+use ozone_tests::{Cluster, ClusterOptions, ozone_fs};
 use serde_json::Value;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 const LAYOUTS: [&str; 2] = ["fso", "obs"];
 
 /// Creates the bucket `LAYOUT` in the volume of the test, and returns its path in the mount.
@@ -26,7 +26,7 @@ fn bucket(cluster: &Cluster, layout: &str) -> PathBuf {
 }
 
 /// Returns the name and these `fields` of each write in the output of `ozone history --json`.
-fn writes(history: &str, fields: &[&str]) -> Vec<String> {
+pub(crate) fn writes(history: &str, fields: &[&str]) -> Vec<String> {
     let entries = history
         .lines()
         .map(|it| serde_json::from_str::<Value>(it).unwrap());
@@ -63,7 +63,7 @@ fn await_writes(cluster: &Cluster, layout: &str, fields: &[&str], expected: &[im
     });
 }
 
-fn write_and_sync(path: PathBuf) -> File {
+pub(crate) fn write_and_sync(path: PathBuf) -> File {
     let mut file = File::create(path).unwrap();
     file.write_all(b"synced").unwrap();
     file.sync_all().unwrap();
@@ -228,34 +228,4 @@ fn the_other_interfaces_announce_each_upload_append_and_truncation_with_its_orig
         &["size", "user", "host", "interface"],
         &expected,
     );
-}
-
-#[test]
-fn kills_of_the_leader_neither_lose_nor_repeat_an_announcement() {
-    let mut cluster = Daemons::with_oms(DaemonOptions::single_replica(), 3);
-    cluster.start_one(Daemon::Mount);
-    let (dir, mut expected) = (cluster.bucket("vol", "bucket"), Vec::new());
-    for round in 0..2 {
-        let leader = Daemon::OmNode(cluster.om_leader());
-        let name = |kind: &str| format!("{kind}{round}");
-        let open = write_and_sync(dir.join(name("open")));
-        drop(write_and_sync(dir.join(name("closed"))));
-        fs::write(dir.join(name("queued")), "queued").unwrap();
-        cluster.kill9(leader);
-        drop(open);
-        cluster.start_one(leader);
-        expected.extend(["open", "closed", "queued"].map(|kind| format!("{} 6", name(kind))));
-    }
-    expected.sort_unstable();
-    wait_for(TIMEOUT, || {
-        let mut found = writes(
-            &cluster.succeed(&["history", "--json", "/vol/bucket"]),
-            &["size"],
-        );
-        found.sort_unstable();
-        (found == expected)
-            .then_some(())
-            .ok_or(format!("{found:?}"))
-    });
-    cluster.assert_equal_oms();
 }

@@ -9,42 +9,22 @@ use nix::unistd::Pid;
 use ozone_tests::content::bytes;
 use ozone_tests::signal::kill;
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, blocks, metrics};
-
-use crate::inline_packing::in_blocks;
-use crate::queued_names::within_requests;
+use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, metrics};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-const SIZE: usize = 200 << 10;
-const FILES: u64 = 40;
+pub(crate) const SIZE: usize = 200 << 10;
+pub(crate) const FILES: u64 = 40;
 
-#[test]
-fn uploaded_files_share_batches_and_survive_a_kill() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
-    let dir = within_requests(
-        &cluster,
-        &bucket,
-        (&["Batch", "Commit"], FILES / 2),
-        |dir| {
-            for n in 0..FILES {
-                fs::write(dir.join("new"), bytes(n, SIZE)).unwrap();
-                fs::rename(dir.join("new"), dir.join(n.to_string())).unwrap();
-            }
-            File::open(dir).unwrap().sync_all().unwrap();
-        },
-    );
-    // Any one replica may lag.
-    let stored = [1, 2, 3].map(|n| blocks::used(&cluster.dir().join(format!("datanode-{n}/data"))));
-    assert!(
-        stored.iter().any(|it| *it >= FILES * SIZE as u64),
-        "{stored:?} bytes in blocks"
-    );
-    cluster.kill9();
-    cluster.restart();
-    for n in 0..FILES {
-        assert!(fs::read(dir.join(n.to_string())).unwrap() == bytes(n, SIZE));
-    }
+/// Returns how many bytes of the key are stored in blocks.
+pub(crate) fn in_blocks(cluster: &Cluster, key: &str) -> u64 {
+    let output = cluster.ozone(&["sh", "key", "info", key]);
+    assert!(output.status.success(), "{output:?}");
+    let info: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let locations = info["ozoneKeyLocations"].as_array().unwrap();
+    locations
+        .iter()
+        .map(|l| l["length"].as_u64().unwrap())
+        .sum()
 }
 
 #[test]

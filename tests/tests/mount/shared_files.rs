@@ -17,13 +17,13 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const CONTENT: &str = "content";
 const COMMANDS: &[&str] = &["Create", "Batch", "Commit", "SetAttr"];
 
-struct Shared {
+pub(crate) struct Shared {
     /// The name of the bucket in `s3v`.
-    bucket: String,
+    pub(crate) bucket: String,
     here: PathBuf,
     there: PathBuf,
     second: SecondMount,
-    cluster: Cluster,
+    pub(crate) cluster: Cluster,
 }
 
 impl Shared {

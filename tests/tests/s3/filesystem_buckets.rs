@@ -3,20 +3,17 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use ozone_tests::content::bytes;
 use ozone_tests::s3::{Request, S3};
 use ozone_tests::{Cluster, ClusterOptions};
 
-const SIZES: [usize; 5] = [0, 5, 16 << 10, (16 << 10) + 1, 3 << 20];
-
-struct Fixture {
-    cluster: Cluster,
-    s3: S3,
-    bucket: String,
+pub(crate) struct Fixture {
+    pub(crate) cluster: Cluster,
+    pub(crate) s3: S3,
+    pub(crate) bucket: String,
 }
 
 impl Fixture {
-    fn shared() -> Self {
+    pub(crate) fn shared() -> Self {
         let cluster = Cluster::shared_with(ClusterOptions::with_fso_buckets());
         let s3 = S3::of(&cluster, &cluster.unique("bilbo"));
         let bucket = cluster.unique("bucket");
@@ -29,12 +26,12 @@ impl Fixture {
     }
 
     /// Returns the path of a key in a request.
-    fn path(&self, key: &str) -> String {
+    pub(crate) fn path(&self, key: &str) -> String {
         format!("/{}/{key}", self.bucket)
     }
 
     /// Returns the path of the bucket in the cluster's mount.
-    fn root(&self) -> PathBuf {
+    pub(crate) fn root(&self) -> PathBuf {
         self.cluster.mountpoint().join("s3v").join(&self.bucket)
     }
 
@@ -60,7 +57,7 @@ impl Fixture {
     }
 
     #[track_caller]
-    fn assert_all_see(&self, second: &Path, key: &str, wanted: Option<&[u8]>) {
+    pub(crate) fn assert_all_see(&self, second: &Path, key: &str, wanted: Option<&[u8]>) {
         let same = |interface: &str, found: Option<Vec<u8>>| {
             assert!(
                 found.as_deref() == wanted,
@@ -71,50 +68,6 @@ impl Fixture {
         same("the shell", self.by_shell(key));
         same("the mount", self.by_mount(&self.cluster.mountpoint(), key));
         same("a second mount", self.by_mount(second, key));
-    }
-}
-
-#[test]
-fn writes_are_visible_in_every_interface() {
-    let fixture = Fixture::shared();
-    let second = fixture.cluster.mount_again();
-    let mount = fixture.root();
-    for (n, size) in SIZES.into_iter().enumerate() {
-        let data = |seed: u64| bytes(seed * 10 + n as u64, size);
-        let key = format!("dir/{size}");
-        let path = mount.join(&key);
-        fixture.assert_all_see(second.path(), &key, None);
-        // Create through S3.
-        let response = fixture.s3.call("PUT", &fixture.path(&key), &data(1));
-        assert_eq!(response.status, 200);
-        fixture.assert_all_see(second.path(), &key, Some(&data(1)));
-        // Overwrite through the mount.
-        fs::write(&path, data(2)).unwrap();
-        fixture.assert_all_see(second.path(), &key, Some(&data(2)));
-        // Overwrite through S3.
-        fixture.s3.call("PUT", &fixture.path(&key), &data(3));
-        fixture.assert_all_see(second.path(), &key, Some(&data(3)));
-        // Overwrite through the shell.
-        let file = fixture.cluster.scratch().join("file");
-        fs::write(&file, data(4)).unwrap();
-        let target = format!("s3v/{}/{key}", fixture.bucket);
-        let put = fixture
-            .cluster
-            .ozone(&["sh", "key", "put", &target, file.to_str().unwrap()]);
-        assert!(put.status.success(), "{put:?}");
-        fixture.assert_all_see(second.path(), &key, Some(&data(4)));
-        // Rename through the mount, then delete through S3.
-        fs::rename(&path, mount.join("moved")).unwrap();
-        fixture.assert_all_see(second.path(), &key, None);
-        fixture.assert_all_see(second.path(), "moved", Some(&data(4)));
-        assert_eq!(
-            fixture
-                .s3
-                .call("DELETE", &fixture.path("moved"), b"")
-                .status,
-            204
-        );
-        fixture.assert_all_see(second.path(), "moved", None);
     }
 }
 

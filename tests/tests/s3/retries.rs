@@ -15,20 +15,20 @@ use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A PUT with `Expect: 100-continue`, whose body is sent separately.
-struct Put {
+pub(crate) struct Put {
     stream: BufReader<TcpStream>,
     body: Vec<u8>,
 }
 
 impl Put {
-    fn begin(s3: &S3, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Self {
+    pub(crate) fn begin(s3: &S3, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Self {
         let mut put = Self::send_head(s3, path, headers, body);
         assert!(put.line().starts_with("HTTP/1.1 100"), "{path}");
         assert_eq!(put.line(), "");
         put
     }
 
-    fn send_head(s3: &S3, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Self {
+    pub(crate) fn send_head(s3: &S3, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Self {
         let pair = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         let mut request = Request {
             method: "PUT",
@@ -54,13 +54,13 @@ impl Put {
         }
     }
 
-    fn line(&mut self) -> String {
+    pub(crate) fn line(&mut self) -> String {
         let mut line = String::new();
         self.stream.read_line(&mut line).unwrap();
         line.trim_end().to_owned()
     }
 
-    fn finish(&mut self) {
+    pub(crate) fn finish(&mut self) {
         let body = std::mem::take(&mut self.body);
         self.stream.get_mut().write_all(&body).unwrap();
     }
@@ -92,63 +92,9 @@ fn shutdown_completes_fully_received_requests() {
     assert_eq!(next.s3.call("GET", "/bucket/unsent", b"").status, 404);
 }
 
-#[test]
-fn clients_receive_errors_with_and_without_expect_continue() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let s3 = S3::of(&cluster, "bilbo");
-    assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
-    assert_eq!(s3.call("PUT", "/bucket/there", b"x").status, 200);
-    // Larger than all socket buffers.
-    let body = bytes(1, 30_000_000);
-    let forger = S3 {
-        secret: "0".repeat(64),
-        ..s3.clone()
-    };
-    let absent = [("if-none-match", "*")];
-    let all = s3.call("PUT", "/nothing-there/key", &body);
-    assert_eq!((all.status, all.code()), (404, "NoSuchBucket"));
-    let forged = forger.call("PUT", "/bucket/key", &body);
-    assert_eq!(forged.code(), "SignatureDoesNotMatch");
-    let failed = s3.call_with_headers(("PUT", "/bucket/there", &[]), &absent, &body);
-    assert_eq!((failed.status, failed.code()), (412, "PreconditionFailed"));
-    // A rejected request gets no `100 Continue`.
-    let mut nowhere = Put::send_head(&s3, "/nothing-there/key", &[], &body);
-    assert_eq!(nowhere.line(), "HTTP/1.1 404 Not Found");
-    let mut forged = Put::send_head(&forger, "/bucket/key", &[], &body);
-    assert_eq!(forged.line(), "HTTP/1.1 403 Forbidden");
-    let mut good = Put::begin(&s3, "/bucket/key", &[], &body);
-    good.finish();
-    assert_eq!(good.line(), "HTTP/1.1 200 OK");
-    assert!(s3.call("GET", "/bucket/key", b"").body == body);
-}
-
 /// Announces a document that is larger than the gateway's memory, and pauses once the gateway asks for it.
-fn paused_document(s3: &S3) -> Put {
+pub(crate) fn paused_document(s3: &S3) -> Put {
     Put::begin(s3, "/unborn", &[], &vec![b' '; 2 << 20])
-}
-
-#[test]
-fn concurrent_requests_share_a_small_memory_budget() {
-    let cluster = Cluster::start(ClusterOptions {
-        sets: vec!["ozone.s3g.memory=2MB".to_owned()],
-        ..ClusterOptions::default()
-    });
-    let s3 = S3::of(&cluster, "bilbo");
-    assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
-    std::thread::scope(|scope| {
-        for n in 0..8 {
-            let s3 = &s3;
-            scope.spawn(move || {
-                let (path, body) = (format!("/bucket/{n}"), bytes(n, 12 << 20));
-                let put = s3.call("PUT", &path, &body);
-                assert_eq!(put.status, 200, "{}", put.text);
-                assert!(s3.call("GET", &path, b"").body == body, "{path}");
-            });
-        }
-    });
-    let _paused = paused_document(&S3::of(&cluster, "frodo"));
-    let light = s3.call("PUT", "/bucket/light", &bytes(9, 64 << 10));
-    assert_eq!(light.status, 200, "{}", light.text);
 }
 
 #[test]

@@ -15,7 +15,7 @@ fn stored() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("data")
 }
 
-fn unpack(name: &str, datanodes: u16) -> Cluster {
+pub(crate) fn unpack(name: &str, datanodes: u16) -> Cluster {
     let cluster = Cluster::new(ClusterOptions {
         datanodes,
         ..ClusterOptions::default()
@@ -30,39 +30,6 @@ fn unpack(name: &str, datanodes: u16) -> Cluster {
 #[test]
 fn the_data_of_release_0_4_opens_once_release_0_5_has_upgraded_it() {
     assert_opens(unpack("0.4.0-by-0.5.0", 5), "0.4.0");
-}
-
-#[test]
-fn a_backup_with_the_layouts_of_release_0_4_restores_lost_servers() {
-    let cluster = unpack("0.4.0-by-0.5.0", 5);
-    let dir = cluster.dir().to_str().unwrap();
-    let backups = format!("{dir}/unfinalized-backups");
-    for service in ["scm", "om"] {
-        fs::remove_dir_all(cluster.dir().join(service)).unwrap();
-        let restore = [
-            "admin", "backup", "restore", service, "--dir", dir, "--from", &backups,
-        ];
-        run(cluster.dir(), binary().to_str().unwrap(), &restore);
-    }
-    let cluster = assert_opens(cluster, "0.4.0");
-    // The datanodes have a block from after the backup, which only this last step of a restore deletes.
-    cluster.doctor().accept_losses();
-}
-
-#[test]
-fn the_data_of_release_0_5_opens_unchanged_and_takes_writes() {
-    assert_opens(unpack("0.5.0", 5), "0.5.0");
-}
-
-#[test]
-fn the_data_of_release_0_6_opens_unchanged_and_takes_writes() {
-    assert_opens(unpack("0.6.0", 5), "0.6.0");
-}
-
-/// A cluster of OM layout 7, which releases 0.4.0 and 0.5.0 have upgraded.
-#[test]
-fn older_data_opens_once_each_release_has_upgraded_it() {
-    assert_opens(unpack("layout-7-by-0.5.0", 3), "layout-7");
 }
 
 #[test]
@@ -101,7 +68,7 @@ fn assert_refused_untouched(cluster: &mut Cluster, words: &[&str]) {
 }
 
 /// `name` is that of the stored description.
-fn assert_opens(mut cluster: Cluster, name: &str) -> Cluster {
+pub(crate) fn assert_opens(mut cluster: Cluster, name: &str) -> Cluster {
     let stored = stored();
     let description = stored.join(format!("{name}.txt"));
     let paths = [

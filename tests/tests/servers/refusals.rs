@@ -61,16 +61,3 @@ fn a_block_size_above_the_container_size_is_an_error() {
             .ok_or(log)
     });
 }
-
-#[test]
-fn a_replication_beyond_the_size_of_the_cluster_is_an_error() {
-    let cluster = Daemons::start(DaemonOptions {
-        replication: "THREE",
-        ..DaemonOptions::single_replica()
-    });
-    let path = cluster.bucket("vol", "bucket").join("f");
-    assert_eq!(
-        errno(write_durably(&path, &bytes(1, 100_000))),
-        Errno::EINVAL
-    );
-}

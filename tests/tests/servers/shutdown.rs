@@ -4,9 +4,6 @@ use std::fs::{self, File};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use ozone_tests::content::write_durably;
-use ozone_tests::power::PowerDisk;
-use ozone_tests::refused::assert_refused;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 
@@ -41,27 +38,5 @@ fn shutdown_completes_when_the_last_open_file_is_closed() {
         .unwrap();
     assert!(mount.contains("noatime"), "{mount}");
     assert_eq!(fs::read_to_string(&path).unwrap(), "content");
-    cluster.stop();
-}
-
-#[test]
-fn a_cluster_exits_on_disk_failure_and_recovers_with_the_disk() {
-    let disk = PowerDisk::new();
-    let mut cluster = Cluster::start(ClusterOptions {
-        dir: Some(disk.path().join("data")),
-        ..ClusterOptions::single_replica()
-    });
-    let bucket = cluster.bucket("vol", "bucket");
-    let write = |name: &str| write_durably(&bucket.join(name), b"content");
-    write("kept").unwrap();
-    disk.fail();
-    write("lost").expect_err("a write to the failed disk");
-    let ended = cluster.wait_for_failure();
-    // The message comes from whichever server writes first.
-    assert_refused(&ended, &["has stopped", "disk", "start again"]);
-    disk.recover();
-    cluster.restart();
-    assert_eq!(fs::read(bucket.join("kept")).unwrap(), b"content");
-    write("more").unwrap();
     cluster.stop();
 }

@@ -17,11 +17,11 @@ use ozone_tests::{Cluster, ClusterOptions, Refused};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn assert_failed(output: &Output, words: &[&str]) {
+pub(crate) fn assert_failed(output: &Output, words: &[&str]) {
     assert_refused(&Refused::from(output), words);
 }
 
-fn ozone(args: &[&str]) -> Output {
+pub(crate) fn ozone(args: &[&str]) -> Output {
     let mut command = Command::new(binary());
     command.args(args).env_remove("OZONE_CONF_DIR");
     command.output().expect("the binary starts")
@@ -244,38 +244,6 @@ fn an_unusable_directory_is_reported_with_its_key() {
 }
 
 #[test]
-fn a_missing_raft_log_prevents_startup_without_data_loss() {
-    let mut cluster = Cluster::start(ClusterOptions::single_replica());
-    let file = cluster.bucket("vol", "bucket").join("file");
-    let written = fs::File::create(&file).unwrap();
-    std::io::Write::write_all(&mut &written, &vec![7; 1 << 20]).unwrap();
-    written.sync_all().unwrap();
-    // Before and after the state machine's first flush.
-    for round in 0..2 {
-        match round {
-            0 => cluster.kill9(),
-            _ => cluster.stop(),
-        }
-        for (log, key) in [
-            ("om/ratis", "ozone.om.ratis.storage.dir"),
-            ("scm/scm-ha", "ozone.scm.ratis.storage.dir"),
-        ] {
-            let (log, aside) = (cluster.dir().join(log), cluster.scratch().join("aside"));
-            fs::rename(&log, &aside).unwrap();
-            for _ in 0..2 {
-                let refused = cluster.try_start().expect_err("a refusal");
-                assert_refused(&refused, &[key, log.to_str().unwrap(), "disk"]);
-            }
-            fs::remove_dir_all(&log).unwrap();
-            fs::rename(&aside, &log).unwrap();
-        }
-        cluster.restart();
-        assert!(fs::read(&file).unwrap() == [7; 1 << 20], "wrong data");
-    }
-    cluster.stop();
-}
-
-#[test]
 fn a_log_without_its_segments_is_refused_at_once() {
     let mut cluster = Cluster::start(ClusterOptions::single_replica());
     cluster.bucket("vol", "bucket");
@@ -353,22 +321,6 @@ fn a_late_startup_failure_shuts_down_cleanly() {
     assert_refused(&refused, &["ozone.om.http-address"]);
     let log = cluster.log();
     assert!(!log[before..].contains("ERROR"), "{}", &log[before..]);
-}
-
-#[test]
-fn om_init_reports_an_unreachable_scm_with_a_remedy() {
-    let dir = tempfile::tempdir().unwrap();
-    let scm = format!("127.0.0.1:{}", free_ports(1)[0]);
-    let dirs = format!("--set=ozone.metadata.dirs={}", dir.path().display());
-    let address = format!("--set=ozone.scm.block.client.address={scm}");
-    let output = ozone(&[&dirs, &address, "om", "--init"]);
-    let words = [
-        "waiting for SCM",
-        &scm,
-        "ozone.scm.block.client.address",
-        "start `ozone scm`",
-    ];
-    assert_failed(&output, &words);
 }
 
 #[test]

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod cost;
+mod long;
 mod plan;
 mod site;
 
@@ -20,17 +21,7 @@ use crate::site::Site;
 
 const BUDGET: Duration = Duration::from_mins(20);
 /// These end each run.
-const CHECKS: &str = "settings fsck doctor";
-
-/// Needs only the tools of `make test`.
-#[test]
-fn a_go_client_and_two_mounts_work_after_the_installation() {
-    let mut site = Site::install(&binary(), None);
-    let steps = format!("old_kernel go_client sqlite:fso {CHECKS}");
-    // Beside other tests, late replies cause further requests.
-    let failed = run(&mut site, &steps, None);
-    assert_eq!(failed, [""; 0], "these steps have failed");
-}
+pub(crate) const CHECKS: &str = "settings fsck doctor";
 
 #[test]
 #[ignore = "needs further programs: make site-test"]
@@ -62,7 +53,7 @@ fn real_programs_work_on_an_installed_site() {
 }
 
 /// Runs the named steps, prints their costs, and returns those with a wrong result or beyond their budget.
-fn run(site: &mut Site, names: &str, budgets: Option<&Budgets>) -> Vec<String> {
+pub(crate) fn run(site: &mut Site, names: &str, budgets: Option<&Budgets>) -> Vec<String> {
     let plan = Plan::read();
     let mut table = format!("{:24}{:20}{}", "step", "result", Cost::HEADER);
     let mut failed = Vec::new();

@@ -82,7 +82,7 @@ fn owners(library: &str) -> Option<&'static [&'static str]> {
 }
 
 /// Package → the dependencies that its Cargo.toml names, of any kind.
-pub(super) fn dependencies() -> BTreeMap<String, Vec<String>> {
+pub(crate) fn dependencies() -> BTreeMap<String, Vec<String>> {
     let output = Command::new(env!("CARGO"))
         .args([
             "metadata",

@@ -8,6 +8,7 @@ mod docs;
 mod features;
 mod folders;
 mod layers;
+mod long;
 mod metrics;
 mod mount_router;
 mod om_dispatch;

@@ -18,7 +18,7 @@ fn measure(rig: &Rig, index: u64) -> MeasureSnapshotResponse {
 
 /// Deletes a snapshot, and returns the number of freed cells.
 #[track_caller]
-fn delete_as_predicted(rig: &mut Rig, index: u64) -> u64 {
+pub(crate) fn delete_as_predicted(rig: &mut Rig, index: u64) -> u64 {
     rig.compact();
     let (predicted, before) = (measure(rig, index), rig.stored());
     rig.delete_snapshot(index);
@@ -67,35 +67,6 @@ fn overwritten_ranges_count_before_and_after_their_survey() {
         6 * CELL
     );
     assert_eq!(delete_as_predicted(&mut rig, snapshot), 6);
-}
-
-#[test]
-fn random_histories_free_the_predicted_bytes() {
-    let (mut random, mut freed) = (1_u64, 0);
-    let mut below = |limit: u64| {
-        random = random
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
-        (random >> 33) % limit
-    };
-    for _ in 0..3 {
-        let (mut rig, mut snapshots) = (Rig::new(), Vec::new());
-        let files = ["a", "b", "c"].map(|name| rig.create(name));
-        for _ in 0..50 {
-            let (n, from) = (below(3) as usize, below(16));
-            match below(8) {
-                0..4 => _ = rig.write(&files[n], from..=from + below(12)),
-                4 => rig.punch(&files[n], from..=from + below(12)),
-                5 => rig.copy(&files[n], &files[(n + 1) % 3]),
-                _ => snapshots.push(rig.snapshot()),
-            }
-        }
-        while !snapshots.is_empty() {
-            let index = snapshots.swap_remove(below(snapshots.len() as u64) as usize);
-            freed += delete_as_predicted(&mut rig, index);
-        }
-    }
-    assert!(freed > 0);
 }
 
 /// Returns the referenced and the exclusive size, each without and with redundancy, in cells.

@@ -16,8 +16,6 @@ use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{DeleteKeyRequest, KeyArgs, PutKeyRequest, Status};
 use ozone_proto::version;
 use ozone_tables::{DraftKey, FileId};
-use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
 
 use super::rig::{CELL, Cells, Rig};
 use crate::object_store::object_store;
@@ -26,13 +24,13 @@ use crate::support::{CountingRows, extent, inline};
 use crate::versions::set_versioning;
 
 /// A mount that edits the key `file`, and the contents that it expects.
-struct Editor {
-    rig: Rig,
+pub(crate) struct Editor {
+    pub(crate) rig: Rig,
     has_versions: bool,
     /// The oldest first.
-    published: Vec<Cells>,
-    draft: Option<(InodeRef, Cells)>,
-    snapshots: BTreeMap<u64, Vec<Cells>>,
+    pub(crate) published: Vec<Cells>,
+    pub(crate) draft: Option<(InodeRef, Cells)>,
+    pub(crate) snapshots: BTreeMap<u64, Vec<Cells>>,
 }
 
 fn unopened(object_id: u64) -> Option<OpenHolders> {
@@ -44,7 +42,7 @@ fn unopened(object_id: u64) -> Option<OpenHolders> {
 
 impl Editor {
     /// The object has a map in the table, with holes, in several segments.
-    fn new(has_versions: bool) -> Self {
+    pub(crate) fn new(has_versions: bool) -> Self {
         let mut rig = Rig::with(object_store);
         rig.om.default_replication = Some(Redundancy::THREE.into());
         if has_versions {
@@ -94,7 +92,7 @@ impl Editor {
         self.send(Body::Commit(request));
     }
 
-    fn write(&mut self, first: u64, count: u64) {
+    pub(crate) fn write(&mut self, first: u64, count: u64) {
         let block = self.rig.block(count);
         let map = vec![extent(first * CELL, count * CELL, block, 0)];
         let cells = self.rig.read(&map);
@@ -104,13 +102,13 @@ impl Editor {
     }
 
     /// The first byte of each cell is its stamp.
-    fn write_inline(&mut self, first: u64, stamps: [u8; 2]) {
+    pub(crate) fn write_inline(&mut self, first: u64, stamps: [u8; 2]) {
         self.draft().1.extend((first..).zip(stamps.map(u64::from)));
         let data = stamps.map(|it| vec![it; CELL as usize]).concat();
         self.commit(vec![inline(first * CELL, &data)], Vec::new());
     }
 
-    fn punch(&mut self, first: u64, count: u64) {
+    pub(crate) fn punch(&mut self, first: u64, count: u64) {
         self.draft()
             .1
             .retain(|at, _| !(first..first + count).contains(at));
@@ -118,7 +116,7 @@ impl Editor {
         self.commit(Vec::new(), vec![ByteRange { offset, length }]);
     }
 
-    fn resize(&mut self, cells: u64) {
+    pub(crate) fn resize(&mut self, cells: u64) {
         self.draft().1.retain(|at, _| *at < cells);
         let request = SetAttrRequest {
             r#ref: Some(self.draft().0.clone()),
@@ -128,7 +126,7 @@ impl Editor {
         self.send(Body::SetAttr(request));
     }
 
-    fn publish(&mut self) {
+    pub(crate) fn publish(&mut self) {
         let Some((file, cells)) = self.draft.take() else {
             return;
         };
@@ -150,7 +148,7 @@ impl Editor {
     }
 
     /// With `stays_open`, the version becomes an orphan.
-    fn remove(&mut self, position: usize, stays_open: bool) {
+    pub(crate) fn remove(&mut self, position: usize, stays_open: bool) {
         let row = &self.versions(&*self.rig.om.state.store().unwrap())[position];
         self.rig.ok(Body::DeleteKeyRequest(DeleteKeyRequest {
             key_args: args(&version::address("file", row.version_id())),
@@ -160,7 +158,7 @@ impl Editor {
         self.published.remove(position);
     }
 
-    fn snapshot(&mut self) {
+    pub(crate) fn snapshot(&mut self) {
         self.snapshots
             .insert(self.rig.snapshot(), self.published.clone());
     }
@@ -220,7 +218,7 @@ impl Editor {
         )
     }
 
-    fn check(&self) {
+    pub(crate) fn check(&self) {
         let store = self.rig.om.state.store().unwrap();
         assert_eq!(self.contents(&*store), self.published);
         if let Some((file, cells)) = &self.draft {
@@ -235,7 +233,7 @@ impl Editor {
     }
 
     /// Deletes all versions and then all snapshots, which must leave no row and no data.
-    fn finish(mut self) {
+    pub(crate) fn finish(mut self) {
         self.publish();
         while !self.published.is_empty() {
             self.remove(0, false);
@@ -268,42 +266,6 @@ impl Editor {
             .scan(&*store, &Keys::all(), usize::MAX)
             .unwrap();
         rows.iter().map(|(_, row)| row.extents.len()).sum()
-    }
-}
-
-#[test]
-fn random_edits_deletions_and_moves_change_no_version_and_no_snapshot() {
-    let seeds =
-        std::env::var("SEED").map_or(0..6, |it| it.parse().map(|it: u64| it..it + 1).unwrap());
-    for seed in seeds {
-        println!("SEED={seed}");
-        let (mut it, mut random) = (Editor::new(seed % 3 > 0), StdRng::seed_from_u64(seed));
-        let mut planned = Vec::new();
-        for step in 0..200 {
-            let (first, count) = (random.random_range(0..170), random.random_range(1..12));
-            match random.random_range(0..24) {
-                0..5 => it.write(first, count),
-                5..8 => it.write_inline(first, random.random()),
-                8..10 => it.punch(first, count * count),
-                10 => it.resize(first),
-                11..14 if it.draft.is_none() && it.published.len() > 1 => {
-                    let last = it.published.len() - 1;
-                    it.remove(random.random_range(0..2 * last).min(last), count < 3);
-                }
-                14 if it.snapshots.len() < 3 => it.snapshot(),
-                14 => it.rig.delete_snapshot(it.snapshots.pop_first().unwrap().0),
-                15..18 => {
-                    it.rig.finish(planned);
-                    planned = it.rig.prepare();
-                }
-                _ => it.publish(),
-            }
-            if step % 10 == 0 {
-                it.check();
-            }
-        }
-        it.rig.finish(planned);
-        it.finish();
     }
 }
 

@@ -20,15 +20,15 @@ use ozone_tables::FileId;
 
 use crate::support::{Om, extent};
 
-pub(super) const CELL: u64 = 64 << 10;
+pub(crate) const CELL: u64 = 64 << 10;
 
 /// Stamps by the number of their cell.
-pub(super) type Cells = BTreeMap<u64, u64>;
+pub(crate) type Cells = BTreeMap<u64, u64>;
 
-pub(super) struct Rig {
-    pub(super) om: Om,
-    pub(super) root: DirRef,
-    pub(super) session: u64,
+pub(crate) struct Rig {
+    pub(crate) om: Om,
+    pub(crate) root: DirRef,
+    pub(crate) session: u64,
     /// Whether the rows of new blocks have their redundancy, as they do since layout 13.
     pub(super) records_redundancy: bool,
     blocks: BTreeMap<u64, Cells>,
@@ -37,7 +37,7 @@ pub(super) struct Rig {
 }
 
 impl Rig {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::with(|om| om.bucket().0)
     }
 
@@ -56,17 +56,17 @@ impl Rig {
         }
     }
 
-    pub(super) fn ok(&mut self, body: Body) {
+    pub(crate) fn ok(&mut self, body: Body) {
         let response = self.om.call(body);
         assert_eq!(response.status(), Status::Ok, "{:?}", response.message);
     }
 
-    pub(super) fn create(&mut self, name: &str) -> Inode {
+    pub(crate) fn create(&mut self, name: &str) -> Inode {
         self.om.create(self.root, name, InodeKind::File)
     }
 
     /// Opens a block with new stamps, and returns its local id.
-    pub(super) fn block(&mut self, cells: u64) -> u64 {
+    pub(crate) fn block(&mut self, cells: u64) -> u64 {
         self.block_as(cells, Redundancy::THREE)
     }
 
@@ -81,7 +81,7 @@ impl Rig {
     }
 
     /// Writes these cells of a file to one new block, and seals it.
-    pub(super) fn write(&mut self, file: &Inode, cells: impl IntoIterator<Item = u64>) -> u64 {
+    pub(crate) fn write(&mut self, file: &Inode, cells: impl IntoIterator<Item = u64>) -> u64 {
         let cells: Vec<u64> = cells.into_iter().collect();
         let local = self.block(cells.len() as u64);
         let map = cells
@@ -96,7 +96,7 @@ impl Rig {
         local
     }
 
-    pub(super) fn punch(&mut self, file: &Inode, cells: impl IntoIterator<Item = u64>) {
+    pub(crate) fn punch(&mut self, file: &Inode, cells: impl IntoIterator<Item = u64>) {
         let holes = cells
             .into_iter()
             .map(|cell| ByteRange {
@@ -111,7 +111,7 @@ impl Rig {
         }));
     }
 
-    pub(super) fn copy(&mut self, source: &Inode, target: &Inode) {
+    pub(crate) fn copy(&mut self, source: &Inode, target: &Inode) {
         self.ok(Body::CopyRange(CopyRangeRequest {
             source: source.r#ref.clone(),
             target: target.r#ref.clone(),
@@ -121,7 +121,7 @@ impl Rig {
     }
 
     /// Takes a snapshot, and returns its index.
-    pub(super) fn snapshot(&mut self) -> u64 {
+    pub(crate) fn snapshot(&mut self) -> u64 {
         let index = self.om.log.len() as u64 + 1;
         self.ok(Body::CreateSnapshotRequest(CreateSnapshotRequest {
             volume_name: Some("vol".into()),
@@ -136,7 +136,7 @@ impl Rig {
         index
     }
 
-    pub(super) fn delete_snapshot(&mut self, index: u64) {
+    pub(crate) fn delete_snapshot(&mut self, index: u64) {
         self.ok(Body::DeleteSnapshotRequest(DeleteSnapshotRequest {
             volume_name: Some("vol".into()),
             bucket_name: Some("bucket".into()),
@@ -150,7 +150,7 @@ impl Rig {
         }));
     }
 
-    pub(super) fn row(&self, name: &str) -> InodeRow {
+    pub(crate) fn row(&self, name: &str) -> InodeRow {
         namespace::child(
             &*self.om.state.store().unwrap(),
             &self.root,
@@ -161,7 +161,7 @@ impl Rig {
         .row
     }
 
-    pub(super) fn map(&self, name: &str) -> Vec<Extent> {
+    pub(crate) fn map(&self, name: &str) -> Vec<Extent> {
         let (store, row) = (self.om.state.store().unwrap(), self.row(name));
         file_map::read(
             &*store,
@@ -195,12 +195,12 @@ impl Rig {
         }
     }
 
-    pub(super) fn content_in(&self, snapshot: u64, name: &str) -> Cells {
+    pub(crate) fn content_in(&self, snapshot: u64, name: &str) -> Cells {
         self.read(&self.file_in(snapshot, name).1)
     }
 
     /// Whether all blocks on the datanodes have this redundancy.
-    pub(super) fn is_all_stored_as(&self, redundancy: Redundancy) -> bool {
+    pub(crate) fn is_all_stored_as(&self, redundancy: Redundancy) -> bool {
         self.blocks
             .keys()
             .all(|it| self.redundancies[it] == redundancy)
@@ -222,21 +222,21 @@ impl Rig {
         cells
     }
 
-    pub(super) fn content(&self, name: &str) -> Cells {
+    pub(crate) fn content(&self, name: &str) -> Cells {
         self.read(&self.map(name))
     }
 
     /// The number of cells on the datanodes.
-    pub(super) fn stored(&self) -> u64 {
+    pub(crate) fn stored(&self) -> u64 {
         self.blocks.values().map(|cells| cells.len() as u64).sum()
     }
 
-    pub(super) fn totals(&self) -> GarbageTotals {
+    pub(crate) fn totals(&self) -> GarbageTotals {
         block_usage::totals(&*self.om.state.store().unwrap()).unwrap()
     }
 
     /// Surveys all queued files, or else all queued blocks, or else converts. Copies the data. Returns the remaining commands.
-    pub(super) fn prepare(&mut self) -> Vec<Body> {
+    pub(crate) fn prepare(&mut self) -> Vec<Body> {
         let store = self.om.state.store().unwrap();
         let files = tables::FRAGMENTED_DUE
             .scan_keys(&store, &Keys::all(), 1000)
@@ -333,11 +333,11 @@ impl Rig {
         })
     }
 
-    pub(super) fn conversion(&self) -> Option<Conversion> {
+    pub(crate) fn conversion(&self) -> Option<Conversion> {
         progress(&*self.om.state.store().unwrap(), self.root.bucket()).unwrap()
     }
 
-    pub(super) fn set_redundancy(&mut self, redundancy: Redundancy) -> Status {
+    pub(crate) fn set_redundancy(&mut self, redundancy: Redundancy) -> Status {
         let bucket_args = Some(BucketArgs {
             volume_name: "vol".into(),
             bucket_name: "bucket".into(),
@@ -352,7 +352,7 @@ impl Rig {
     }
 
     /// Whether the file and all its blocks have this redundancy.
-    pub(super) fn is_stored_as(&self, name: &str, redundancy: Redundancy) -> bool {
+    pub(crate) fn is_stored_as(&self, name: &str, redundancy: Redundancy) -> bool {
         let map = self.map(name);
         let mut blocks = map.iter().filter_map(extents::in_block);
         Redundancy::of_row(self.row(name).replication) == redundancy
@@ -397,7 +397,7 @@ impl Rig {
     }
 
     /// Applies the commands, and deletes all freed data.
-    pub(super) fn finish(&mut self, commands: Vec<Body>) {
+    pub(crate) fn finish(&mut self, commands: Vec<Body>) {
         commands.into_iter().for_each(|command| self.ok(command));
         self.om.purge();
         let store = self.om.state.store().unwrap();
@@ -430,7 +430,7 @@ impl Rig {
     }
 
     /// Compacts until the queues are empty.
-    pub(super) fn compact(&mut self) {
+    pub(crate) fn compact(&mut self) {
         let mut commands = Vec::new();
         for _ in 0..100 {
             self.finish(commands);

@@ -1,8 +1,8 @@
 //! The journal of a bucket: the content of its entries.
 
 mod bounds;
-mod replay;
-mod trees;
+pub(crate) mod replay;
+pub(crate) mod trees;
 
 use ozone_om::state::journal::{self, Page};
 use ozone_om::state::namespace;

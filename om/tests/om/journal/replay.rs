@@ -240,7 +240,7 @@ fn new_bucket(om: &mut Om, is_object_store: bool) -> DirRef {
 }
 
 /// `versioning` is set before equal parts of the run. Returns the operations that have occurred.
-fn replay(is_object_store: bool, versioning: &[bool]) -> Vec<Operation> {
+pub(crate) fn replay(is_object_store: bool, versioning: &[bool]) -> Vec<Operation> {
     let mut seen = BTreeSet::new();
     for seed in 0..4 {
         let (_dir, mut om) = new_om();
@@ -280,11 +280,6 @@ fn the_journal_of_random_changes_replays_to_the_tree_of_a_filesystem_bucket() {
 fn the_journal_of_random_changes_replays_to_the_keys_of_an_object_store() {
     use Operation::*;
     assert_eq!(replay(true, &[]), [Create, Write, Delete, Rename, Rights]);
-}
-
-#[test]
-fn the_journal_of_random_changes_replays_to_the_current_versions() {
-    assert!(replay(true, &[true, false]).contains(&Operation::DeleteVersion));
 }
 
 #[test]

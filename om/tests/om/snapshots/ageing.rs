@@ -16,15 +16,10 @@ use ozone_proto::om::{CreateSnapshotRequest, Status};
 use ozone_raft::{Pinned, StateMachine};
 
 use super::model::Model;
-use super::oracle::tree;
-use crate::support::{Om, id, inline, unlink};
-
-/// Snapshots whose cost is measured together.
-const WINDOW: usize = 25;
-const FILES: usize = 1000;
+use crate::support::{Om, id, inline};
 
 /// The oldest first.
-fn all_snapshots(om: &Om) -> Vec<SnapshotRow> {
+pub(crate) fn all_snapshots(om: &Om) -> Vec<SnapshotRow> {
     let found = tables::SNAPSHOT_INFO.scan(&om.state.store().unwrap(), &Keys::all(), usize::MAX);
     let mut rows: Vec<_> = found.unwrap().into_iter().map(|(_, row)| row).collect();
     rows.sort_by_key(|row| row.index);
@@ -53,19 +48,19 @@ pub(crate) fn complete_copy(pinned: &dyn Pinned, dir: &Path) {
     }
 }
 
-fn run_defragmenter(om: &Om) {
+pub(crate) fn run_defragmenter(om: &Om) {
     let store = om.state.store().unwrap();
     Defragmenter::default()
         .run(&store.db, &om.state.checkpoints, &mut |_| true)
         .unwrap();
 }
 
-fn checkpoint_dir(dir: &Path, row: &SnapshotRow) -> PathBuf {
+pub(crate) fn checkpoint_dir(dir: &Path, row: &SnapshotRow) -> PathBuf {
     dir.join(format!("om.db/snapshots/om.db-{}", checkpoints::id(row)))
 }
 
 /// Returns the allocated bytes of all checkpoints.
-fn space(dir: &Path) -> u64 {
+pub(crate) fn space(dir: &Path) -> u64 {
     let dirs = RealDisk.list(&dir.join("om.db/snapshots")).unwrap();
     let files = dirs.iter().flat_map(|it| RealDisk.list(&it.path).unwrap());
     let by_inode: HashMap<_, _> = files
@@ -75,16 +70,7 @@ fn space(dir: &Path) -> u64 {
     by_inode.values().sum()
 }
 
-/// Returns the median number of files in the checkpoints of the last window.
-fn median_files(om: &Om, dir: &Path) -> usize {
-    let files = |row| RealDisk.list(&checkpoint_dir(dir, row)).unwrap().len();
-    let rows = all_snapshots(om);
-    let mut counts = Vec::from_iter(rows.iter().rev().take(WINDOW).map(files));
-    counts.sort_unstable();
-    counts[WINDOW / 2]
-}
-
-fn other_bucket(om: &mut Om, root: DirRef) -> DirRef {
+pub(crate) fn other_bucket(om: &mut Om, root: DirRef) -> DirRef {
     let volume = namespace::inside_volume(root.volume_id);
     let bucket = id(&om.create(volume, "bucket2", InodeKind::Directory));
     DirRef {
@@ -94,7 +80,7 @@ fn other_bucket(om: &mut Om, root: DirRef) -> DirRef {
     }
 }
 
-fn snapshot(om: &mut Om, n: usize) -> Duration {
+pub(crate) fn snapshot(om: &mut Om, n: usize) -> Duration {
     let started = Instant::now();
     let response = om.call(Body::CreateSnapshotRequest(CreateSnapshotRequest {
         volume_name: Some("vol".into()),
@@ -108,63 +94,6 @@ fn snapshot(om: &mut Om, n: usize) -> Duration {
     }));
     assert_eq!(response.status(), Status::Ok);
     started.elapsed()
-}
-
-/// `make soak` sets `SNAPSHOTS=5000`. Only such a run compares with the hundredth instead of the fiftieth, and also the
-/// files that a snapshot must link. `ozone-bench --only growth` compares times.
-#[test]
-fn under_churn_the_last_snapshot_costs_at_most_twice_the_hundredth() {
-    let count: usize = std::env::var("SNAPSHOTS").map_or(100, |text| text.parse().unwrap());
-    let dir = tempfile::tempdir().unwrap();
-    let mut om = Om::open(dir.path());
-    let (root, _) = om.bucket();
-    let buckets = [root, other_bucket(&mut om, root)];
-    for n in 0..2 * FILES {
-        om.create(buckets[n % 2], &(n / 2).to_string(), InodeKind::File);
-    }
-    let mut costs = Vec::new();
-    for end in (WINDOW..=count).step_by(WINDOW) {
-        let before = [(count / 2).min(100), count]
-            .contains(&end)
-            .then(|| space(dir.path()));
-        let mut times = Vec::new();
-        for n in end - WINDOW..end {
-            for change in 20 * n..20 * (n + 1) {
-                let (bucket, name) = (buckets[change % 2], (change / 2 * 97 % FILES).to_string());
-                om.call(unlink(bucket, &name, false, None));
-                om.create(bucket, &name, InodeKind::File);
-            }
-            om.purge();
-            times.push(snapshot(&mut om, n));
-        }
-        let before = before.map(|bytes| (bytes, median_files(&om, dir.path())));
-        run_defragmenter(&om);
-        if let Some((before, files)) = before {
-            times.sort();
-            let (time, bytes) = (
-                times[WINDOW / 2],
-                (space(dir.path()) - before) / WINDOW as u64,
-            );
-            println!("snapshot {end}: {time:?}, {files} files, {bytes} bytes");
-            costs.push((files, bytes, tree(&*om.state.store().unwrap(), root), end));
-        }
-    }
-    let (early, last) = (&costs[0], &costs[1]);
-    let mean = space(dir.path()) / count as u64;
-    assert!(
-        last.1.max(mean) <= 2 * early.1 && mean < 64 << 10,
-        "{mean} bytes on average"
-    );
-    assert!(count < 1000 || last.0 <= 2 * early.0);
-    let store = om.state.store().unwrap();
-    for (.., recorded, end) in &costs {
-        let checkpoint = om
-            .state
-            .checkpoints
-            .open(&all_snapshots(&om)[end - 1], &*store)
-            .unwrap();
-        assert!(tree(&checkpoint, root) == *recorded);
-    }
 }
 
 #[test]

@@ -54,7 +54,7 @@ fn check(comparison: &Comparison<'_>, limit: usize) {
 }
 
 /// Compares all pairs of the snapshots, the live tree and the empty tree, from the root and from a common directory.
-fn check_all(model: &Model, limit: usize) {
+pub(crate) fn check_all(model: &Model, limit: usize) {
     let store = model.om.state.store().unwrap();
     let open = |(index, _): &(u64, Tree)| {
         let row = snapshots::at(&*store, model.root.bucket(), *index).unwrap();
@@ -86,16 +86,6 @@ fn check_all(model: &Model, limit: usize) {
                 check(&comparison, limit);
             }
         }
-    }
-}
-
-#[test]
-fn each_entry_that_differs_is_listed_once_and_after_its_parent() {
-    for (seed, limit) in (1..).zip([1, 3, 1000]) {
-        let dir = tempfile::tempdir().unwrap();
-        let mut model = Model::new(dir.path(), seed);
-        (0..170).for_each(|_| model.step());
-        check_all(&model, limit);
     }
 }
 

@@ -18,7 +18,7 @@ use crate::support::Om;
 
 impl Model {
     /// Computes the diff of two snapshots with the OM's implementation.
-    pub(super) fn diff<R: Rows>(&self, reports: &ReportStore, from: &R, to: &R) -> Report {
+    pub(crate) fn diff<R: Rows>(&self, reports: &ReportStore, from: &R, to: &R) -> Report {
         let store = self.om.state.store().unwrap();
         let mut report = reports.begin().unwrap();
         let comparison = Comparison {
@@ -33,7 +33,7 @@ impl Model {
     }
 
     /// Checks each snapshot against its recorded tree, and each diff against the oracle.
-    pub(super) fn check_snapshots(&self) {
+    pub(crate) fn check_snapshots(&self) {
         let store = self.om.state.store().unwrap();
         let opened: Vec<_> = self
             .recorded
@@ -63,7 +63,7 @@ impl Model {
     }
 
     /// Checks that exactly the unreferenced blocks are freed.
-    pub(super) fn check_blocks(&mut self) {
+    pub(crate) fn check_blocks(&mut self) {
         self.reclaim_all();
         let mut seen = blocks(&self.live());
         seen.extend(self.recorded.values().flat_map(|(_, tree)| blocks(tree)));
@@ -78,7 +78,7 @@ impl Model {
     }
 
     /// Reopens the database without a flush, and replays the lost commands from the log.
-    pub(super) fn crash(&mut self, dir: &Path) {
+    pub(crate) fn crash(&mut self, dir: &Path) {
         let log = self.om.log.clone();
         // Close the database first, to release its lock.
         self.om = Om::open(tempfile::tempdir().unwrap().path());

@@ -14,18 +14,18 @@ use ozone_proto::om::*;
 use super::oracle::{Entry, EntryLocation, Tree, tree};
 use crate::support::{Om, extent, rename, unlink};
 
-pub(super) struct Model {
-    pub(super) om: Om,
-    pub(super) root: DirRef,
+pub(crate) struct Model {
+    pub(crate) om: Om,
+    pub(crate) root: DirRef,
     pub(super) session: u64,
     random: u64,
     pub(super) next_block: u64,
     next_name: u64,
-    pub(super) recorded: BTreeMap<String, (u64, Tree)>,
+    pub(crate) recorded: BTreeMap<String, (u64, Tree)>,
 }
 
 impl Model {
-    pub(super) fn new(dir: &Path, seed: u64) -> Self {
+    pub(crate) fn new(dir: &Path, seed: u64) -> Self {
         let mut om = Om::open(dir);
         let (root, session) = om.bucket();
         Self {
@@ -47,11 +47,11 @@ impl Model {
         (self.random >> 33) % limit
     }
 
-    pub(super) fn live(&self) -> Tree {
+    pub(crate) fn live(&self) -> Tree {
         tree(&*self.om.state.store().unwrap(), self.root)
     }
 
-    pub(super) fn pick(
+    pub(crate) fn pick(
         &mut self,
         wanted: impl Fn(&Entry) -> bool,
     ) -> Option<(EntryLocation, Entry)> {
@@ -81,14 +81,14 @@ impl Model {
         format!("n{}", self.next_name % 40)
     }
 
-    pub(super) fn at(&self, location: &EntryLocation) -> DirRef {
+    pub(crate) fn at(&self, location: &EntryLocation) -> DirRef {
         DirRef {
             parent_id: location.0,
             ..self.root
         }
     }
 
-    pub(super) fn write(&mut self, location: &EntryLocation, entry: &Entry) {
+    pub(crate) fn write(&mut self, location: &EntryLocation, entry: &Entry) {
         let inode = namespace::inode(&self.at(location), &location.1, entry.row.clone());
         let local = self.next_block;
         self.next_block += 1;
@@ -107,7 +107,7 @@ impl Model {
         })
     }
 
-    pub(super) fn snapshot(&mut self) {
+    pub(crate) fn snapshot(&mut self) {
         let name = format!("snap{}", self.next_name);
         self.next_name += 1;
         let tree = self.live();
@@ -128,7 +128,7 @@ impl Model {
         self.recorded.insert(name, (index, tree));
     }
 
-    pub(super) fn delete_snapshot(&mut self) {
+    pub(crate) fn delete_snapshot(&mut self) {
         let count = self.recorded.len() as u64;
         if count == 0 {
             return;
@@ -172,7 +172,7 @@ impl Model {
         }
     }
 
-    pub(super) fn reclaim_all(&mut self) {
+    pub(crate) fn reclaim_all(&mut self) {
         while self.om.rows(tables::DELETED) + self.om.rows(tables::DELETED_DIRECTORY) > 0 {
             self.om.purge();
         }
@@ -218,7 +218,7 @@ impl Model {
         }));
     }
 
-    pub(super) fn step(&mut self) {
+    pub(crate) fn step(&mut self) {
         match self.below(20) {
             0..4 => {
                 let (dir, name) = (self.directory(), self.name());

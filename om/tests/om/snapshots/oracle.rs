@@ -12,11 +12,11 @@ use ozone_tables::FileId;
 
 /// One entry of a tree.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Entry {
-    pub(super) path: Vec<u8>,
-    pub(super) row: InodeRow,
+pub(crate) struct Entry {
+    pub(crate) path: Vec<u8>,
+    pub(crate) row: InodeRow,
     /// File offset, length, block and block offset of each extent.
-    pub(super) map: Vec<(u64, u64, u64, u64)>,
+    pub(crate) map: Vec<(u64, u64, u64, u64)>,
 }
 
 /// Directory id and name.
@@ -24,7 +24,7 @@ pub(super) type EntryLocation = (u64, Vec<u8>);
 pub(super) type Tree = BTreeMap<EntryLocation, Entry>;
 
 /// The tree of the bucket in `rows`.
-pub(super) fn tree(rows: &impl Rows, root: DirRef) -> Tree {
+pub(crate) fn tree(rows: &impl Rows, root: DirRef) -> Tree {
     let mut found = Tree::new();
     let mut left = vec![(root.parent_id, Vec::new())];
     while let Some((parent_id, path)) = left.pop() {

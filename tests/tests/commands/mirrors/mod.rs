@@ -1,33 +1,22 @@
 //! `ozone mirror` between buckets, and with S3 stores.
 
-mod damage;
-mod imports;
-mod late_requests;
-mod objects;
-mod omissions;
-mod protections;
-mod recovery;
-mod resync;
-mod rounds;
-mod store_objects;
-mod stores;
+pub(crate) mod imports;
+pub(crate) mod rounds;
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use ozone_tests::Cluster;
 use ozone_tests::cluster::binary;
 use ozone_tests::shell::run;
 use ozone_tests::tree::{assert_same, capture};
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Cluster, ClusterOptions};
 use serde_json::Value;
-
-const MIB: usize = 1 << 20;
-const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A process that is killed on drop.
-struct Running(Child);
+pub(crate) struct Running(pub(crate) Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -35,12 +24,12 @@ impl Drop for Running {
     }
 }
 
-fn site_of(cluster: &Cluster) -> String {
+pub(crate) fn site_of(cluster: &Cluster) -> String {
     cluster.site_file().display().to_string()
 }
 
 /// Gives the program its configuration and environment.
-trait Host {
+pub(crate) trait Host {
     fn program(&self) -> Command;
 }
 
@@ -52,14 +41,14 @@ impl Host for Cluster {
     }
 }
 
-fn command(cluster: &impl Host, line: &str) -> Command {
+pub(crate) fn command(cluster: &impl Host, line: &str) -> Command {
     let mut command = cluster.program();
     command.arg("mirror").args(line.split(' '));
     command
 }
 
 /// Returns the lines of output.
-fn exiting_with(code: i32, cluster: &impl Host, line: &str) -> Vec<Value> {
+pub(crate) fn exiting_with(code: i32, cluster: &impl Host, line: &str) -> Vec<Value> {
     let output = command(cluster, line).output().unwrap();
     assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
     let lines = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
@@ -67,11 +56,11 @@ fn exiting_with(code: i32, cluster: &impl Host, line: &str) -> Vec<Value> {
 }
 
 /// Returns the first line of output.
-fn mirror(cluster: &impl Host, line: &str) -> Value {
+pub(crate) fn mirror(cluster: &impl Host, line: &str) -> Value {
     exiting_with(0, cluster, line).remove(0)
 }
 
-fn assert_refused(cluster: &impl Host, line: &str, reason: &str) {
+pub(crate) fn assert_refused(cluster: &impl Host, line: &str, reason: &str) {
     let output = command(cluster, line).output().unwrap();
     let names_reason = String::from_utf8_lossy(&output.stderr).contains(reason);
     assert!(
@@ -81,7 +70,7 @@ fn assert_refused(cluster: &impl Host, line: &str, reason: &str) {
 }
 
 /// Starts a command, and returns once `file` or a draft in its bucket has at least `size` bytes.
-fn start_until(cluster: &impl Host, line: &str, file: &Path, size: u64) -> Running {
+pub(crate) fn start_until(cluster: &impl Host, line: &str, file: &Path, size: u64) -> Running {
     let running = Running(
         command(cluster, line)
             .stdout(Stdio::null())
@@ -114,15 +103,8 @@ fn starting_with(dir: &Path, prefix: &str) -> Vec<PathBuf> {
         .collect()
 }
 
-fn await_size(file: &Path, size: u64) {
-    wait_for(PATIENCE, || match file.metadata() {
-        Ok(found) if found.len() >= size => Ok(()),
-        other => Err(format!("{}: {other:?}", file.display())),
-    });
-}
-
 /// Kills a command while it sends the new file `file`.
-fn interrupt(cluster: &impl Host, line: &str, file: &Path) {
+pub(crate) fn interrupt(cluster: &impl Host, line: &str, file: &Path) {
     drop(start_until(
         cluster,
         &format!("{line} --bandwidth 1"),
@@ -131,38 +113,28 @@ fn interrupt(cluster: &impl Host, line: &str, file: &Path) {
     ));
 }
 
-fn script(dir: &Path, lines: &str) {
+pub(crate) fn script(dir: &Path, lines: &str) {
     run(dir, "sh", &["-ec", lines]);
 }
 
-fn snapshots(bucket: &Path) -> Vec<String> {
+pub(crate) fn snapshots(bucket: &Path) -> Vec<String> {
     run(bucket, "ls", &[".snapshot"])
         .lines()
         .map(str::to_owned)
         .collect()
 }
 
-fn assert_equal(source: &Path, target: &Path, when: &str) {
+pub(crate) fn assert_equal(source: &Path, target: &Path, when: &str) {
     assert_same(&capture(source), &capture(target), when);
 }
 
-const TREE: &str = "mkdir -p a/b/c gone/deep; seq 9000 >a/b/c/long; echo 1 >one; echo 2 >two; : >empty
+pub(crate) const TREE: &str = "mkdir -p a/b/c gone/deep; seq 9000 >a/b/c/long; echo 1 >one; echo 2 >two; : >empty
     echo saved >gone/deep/saved; echo lost >gone/lost; echo linked >a/linked; ln a/linked gone/link; ln a/linked link
     ln -s a/b symlink; mkfifo fifo; chmod 4750 one; chmod 2700 a/b; truncate -s 3M sparse; echo end >>sparse
     python3 -c \"import os; [os.setxattr(it, 'user.note', b'kept') for it in ('.', 'a', 'two')]\"";
 
-/// Swaps, an inverted nesting, a rescue from a deleted tree, new links and a change of kind. They write no data.
-const MOVES: &str =
-    "mv one x; mv two one; mv x two; mv a/b b; mv a b/c/a; mv gone/deep/saved b/saved; rm -r gone
-    ln link b/third; ln one b/second; rm empty; mkdir empty; mv sparse empty";
-
-/// Returns a cluster in which `vol/source` has [`TREE`] and is mirrored to `vol/target`.
-fn mirrored() -> (Cluster, PathBuf, PathBuf) {
-    mirrored_on(Cluster::start(ClusterOptions::default()))
-}
-
 /// Like [`mirrored`], in the [volume](Cluster::volume) of this test.
-fn mirrored_on(cluster: Cluster) -> (Cluster, PathBuf, PathBuf) {
+pub(crate) fn mirrored_on(cluster: Cluster) -> (Cluster, PathBuf, PathBuf) {
     let vol = cluster.volume();
     let source = cluster.bucket(&vol, "source");
     script(&source, TREE);
@@ -172,8 +144,6 @@ fn mirrored_on(cluster: Cluster) -> (Cluster, PathBuf, PathBuf) {
 }
 
 /// Returns [`RUN`] for another volume.
-fn run_line(vol: &str) -> String {
+pub(crate) fn run_line(vol: &str) -> String {
     format!("run {vol}/source {vol}/target")
 }
-
-const RUN: &str = "run vol/source vol/target";

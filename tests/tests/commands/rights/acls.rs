@@ -1,12 +1,11 @@
 //! Inheritance, prefixes, the two forms of an ACL, and their durability.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::fs::{self};
 
-use super::{ADMIN, OTHER, OWNER, Secure, script_as};
+use super::{ADMIN, OTHER, OWNER, Secure};
 
 /// Creates `bucket`, which the other user may enter and list, in the volume of the test. Returns that volume.
-fn create_bucket(secure: &Secure) -> String {
+pub(crate) fn create_bucket(secure: &Secure) -> String {
     let vol = secure.cluster.volume();
     secure.ok(ADMIN, &format!("sh volume create {vol} --user {OWNER}"));
     secure.ok(OWNER, &format!("sh bucket create {vol}/bucket"));
@@ -48,88 +47,6 @@ fn new_keys_inherit_default_entries_of_buckets_and_prefixes() {
     put("after/deep/key");
     assert!(secure.may_in_mount(OWNER, &format!("echo > {vol}/bucket/mounted")));
     assert!(may_read("after/deep/key") && may_read("mounted") && !may_read("before"));
-}
-
-#[test]
-fn a_chmod_that_shuts_out_other_users_leaves_a_grantee_only_its_entry() {
-    let secure = Secure::shared();
-    let vol = create_bucket(&secure);
-    for (dir, modes) in [("once", "770"), ("twice", "707 770")] {
-        let dir = format!("{vol}/bucket/{dir}");
-        assert!(secure.may_in_mount(ADMIN, &format!("mkdir -m 777 {dir}")));
-        secure.ok(ADMIN, &format!("sh key addacl -a user:{OTHER}:rl {dir}/"));
-        let may_create = |name: &str| {
-            [
-                secure.may(OTHER, &format!("sh key put {dir}/{name}-put input")),
-                secure.may_in_mount(OTHER, &format!("touch {dir}/{name}")),
-            ]
-        };
-        assert_eq!(may_create("before"), [true; 2]);
-        let script = format!("for mode in {modes}; do chmod $mode {dir}; done");
-        assert!(secure.may_in_mount(ADMIN, &script));
-        assert_eq!(may_create("after"), [false; 2], "{modes}");
-        assert!(secure.may_in_mount(OTHER, &format!("ls {dir}")));
-    }
-}
-
-#[test]
-fn buffering_does_not_change_the_effect_of_chown_and_chmod_on_native_entries() {
-    let secure = Secure::shared();
-    let vol = create_bucket(&secure);
-    let bucket = secure.cluster.mountpoint().join(format!("{vol}/bucket"));
-    for (n, first) in [format!("chown {OWNER}:"), "chmod 700".into()]
-        .iter()
-        .enumerate()
-    {
-        let [buffered, synced] = ["true", "sync"].map(|between| {
-            let dir = format!("{vol}/bucket/{between}{n}");
-            let script = format!("mkdir -m 770 {dir} && chown {OTHER}: {dir}");
-            assert!(secure.may_in_mount(ADMIN, &script));
-            secure.ok(ADMIN, &format!("sh key addacl -a user:{OTHER}:rl {dir}/"));
-            secure.cluster.await_delegation(&bucket);
-            let script = format!("cd {dir} && {first} . && {between} . && chmod 777 .");
-            assert!(secure.may_in_mount(ADMIN, &script));
-            let posix = script_as(ADMIN, &bucket, &format!("getfacl -c {between}{n}")).output();
-            let native = secure.ok(ADMIN, &format!("sh key getacl {dir}/"));
-            (String::from_utf8(posix.unwrap().stdout).unwrap(), native)
-        });
-        assert_eq!(buffered, synced, "{first}");
-    }
-}
-
-#[test]
-fn chmod_and_addacl_change_the_same_rights_and_survive_a_kill() {
-    let mut secure = Secure::start();
-    create_bucket(&secure);
-    secure.ok(OWNER, "sh key put vol/bucket/key input");
-    let file = secure.cluster.mountpoint().join("vol/bucket/key");
-    let may_read = |secure: &Secure| {
-        [
-            secure.may(OTHER, "sh key cat vol/bucket/key"),
-            secure.may_in_mount(OTHER, "cat vol/bucket/key"),
-        ]
-    };
-    assert_eq!(may_read(&secure), [false; 2]);
-    fs::set_permissions(&file, Permissions::from_mode(0o644)).unwrap();
-    assert_eq!(may_read(&secure), [true; 2]);
-    assert!(
-        secure
-            .ok(OWNER, "sh key getacl vol/bucket/key")
-            .contains("WORLD")
-    );
-    secure.ok(OWNER, "sh key removeacl -a world::r vol/bucket/key");
-    assert_eq!(may_read(&secure), [false; 2]);
-
-    secure.ok(
-        OWNER,
-        &format!("sh key addacl -a user:{OTHER}:r vol/bucket/key"),
-    );
-    assert_eq!(may_read(&secure), [true; 2]);
-    secure.cluster.kill9();
-    secure.cluster.restart();
-    assert_eq!(may_read(&secure), [true; 2]);
-    fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
-    assert_eq!(may_read(&secure), [false; 2]);
 }
 
 #[test]
@@ -243,27 +160,6 @@ fn publishing_and_unpublishing_leaves_the_other_entries() {
 }
 
 #[test]
-fn tools_use_an_existing_bucket_without_the_right_to_create_it() {
-    let secure = Secure::shared();
-    let vol = create_bucket(&secure);
-    secure.ok(
-        OWNER,
-        &format!("sh bucket addacl -a user:{OTHER}:c {vol}/bucket"),
-    );
-    secure.ok(
-        OTHER,
-        &format!("freon ockg -v {vol} -b bucket -n 3 -s 100000 -p load"),
-    );
-    secure.ok(
-        OTHER,
-        &format!("freon ockv -v {vol} -b bucket -n 3 -p load"),
-    );
-    secure.ok(OTHER, &format!("fs -mkdir -p /{vol}/bucket/a/b"));
-    secure.ok(OTHER, &format!("fs -put input /{vol}/bucket/a/b/key"));
-    secure.ok(OTHER, &format!("fs -rm -r -skipTrash /{vol}/bucket/a"));
-}
-
-#[test]
 fn the_command_line_sets_canned_acls() {
     let secure = Secure::shared();
     let vol = create_bucket(&secure);
@@ -279,42 +175,4 @@ fn the_command_line_sets_canned_acls() {
     secure.ok(OWNER, &format!("s3 setacl {vol}/bucket public-read"));
     let acl = secure.ok(OWNER, &format!("sh bucket getacl {vol}/bucket"));
     assert!(acl.contains("ANONYMOUS") && !acl.contains(OTHER), "{acl}");
-}
-
-#[test]
-fn under_a_policy_or_a_prefix_acl_a_rename_needs_more_than_the_right_to_delete() {
-    let secure = Secure::start();
-    create_bucket(&secure);
-    let grant =
-        |kind, rights, name| format!("{kind} addacl -a user:{OTHER}:{rights} vol/bucket/{name}");
-    let put = |key| format!("key put vol/bucket/{key} input");
-    secure.execute(OWNER, ["none", "read", "both", "dir/key"].map(put));
-    let grants = [
-        ("bucket", "cd", ""),
-        ("key", "r", "read"),
-        ("key", "rw", "both"),
-        ("key", "rw", "dir"),
-    ];
-    secure.execute(
-        OWNER,
-        grants.map(|(kind, rights, name)| grant(kind, rights, name)),
-    );
-    assert!(secure.may_in_mount(OTHER, "mkdir vol/bucket/own"));
-    let renamed = || {
-        let rename = |from: &str, to: &str| {
-            secure.may(OTHER, &format!("sh key rename vol/bucket {from} {to}"))
-        };
-        let names = ["none", "read", "both", "dir", "own"].into_iter();
-        Vec::from_iter(names.filter(|name| rename(name, "moved") && rename("moved", name)))
-    };
-    assert_eq!(renamed(), ["none", "read", "both", "dir", "own"]);
-
-    let policy = r#"{"Statement":{"Effect":"Allow","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::bucket/moved*"}}"#;
-    fs::write(secure.cluster.scratch().join("policy"), policy).unwrap();
-    secure.ok(OWNER, "s3 setpolicy vol/bucket policy");
-    assert_eq!(renamed(), ["both", "own"]);
-
-    secure.ok(OWNER, "s3 deletepolicy vol/bucket");
-    secure.execute(OWNER, [grant("prefix", "r", "elsewhere/")]);
-    assert_eq!(renamed(), ["both", "own"]);
 }

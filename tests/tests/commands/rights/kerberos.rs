@@ -1,15 +1,11 @@
 //! Logins with the tickets of a real KDC.
 
-use std::fs;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use ozone_tests::kdc::Kdc;
 use ozone_tests::ports::free_ports;
-use ozone_tests::refused::{Refused, assert_refused};
 use ozone_tests::scms::{ALL, Scms};
-use ozone_tests::wait::wait_for;
 use ozone_tests::{ClusterOptions, DaemonOptions};
 
 use super::{ADMIN, Login, OWNER, Secure};
@@ -29,7 +25,7 @@ fn realm(users: &[&str]) -> (Kdc, PathBuf) {
 }
 
 /// Starts a cluster whose `users` have tickets.
-pub(super) fn start(users: &[&str]) -> Secure {
+pub(crate) fn start(users: &[&str]) -> Secure {
     let (kdc, keytab) = realm(users);
     let mut options = ClusterOptions::with_fso_buckets();
     options.environment = kdc.environment("scm");
@@ -47,7 +43,7 @@ pub(super) fn start(users: &[&str]) -> Secure {
 }
 
 impl Secure {
-    pub(super) fn kdc(&self) -> &Kdc {
+    pub(crate) fn kdc(&self) -> &Kdc {
         match &self.login {
             Login::Ticket(kdc) => kdc,
             _ => panic!("the cluster has no KDC"),
@@ -86,36 +82,6 @@ fn a_login_needs_a_ticket_of_a_user_and_the_right_server() {
     kdc.kdestroy(OWNER);
     refused(OWNER, "sh volume list", "run kinit");
     refused(OWNER, "admin safemode status", "run kinit");
-}
-
-#[test]
-fn a_mount_logs_in_again_before_its_certificate_expires() {
-    let mut secure = start(&[ADMIN]);
-    secure.cluster.stop();
-    secure.cluster.set("hdds.x509.default.duration=20s");
-    secure.cluster.restart();
-    let mount = secure.mount(ADMIN);
-    // The third login comes after the first certificate has expired.
-    wait_for(Duration::from_secs(180), || {
-        match secure.audit_log().matches("LOGIN").count() {
-            3.. => Ok(()),
-            logins => Err(format!("{logins} logins")),
-        }
-    });
-    secure.cluster.stop();
-    secure.cluster.set("hdds.x509.default.duration=1h");
-    secure.cluster.restart();
-    fs::create_dir(mount.path().join("over-new-connections")).unwrap();
-}
-
-#[test]
-fn a_login_at_a_stalled_kdc_ends_with_an_error_that_names_it() {
-    let secure = start(&[OWNER]);
-    secure.kdc().signal(Signal::SIGSTOP);
-    let output = secure.command(OWNER, "sh volume list").output().unwrap();
-    assert_refused(&Refused::from(&output), &["no KDC has issued a ticket"]);
-    secure.kdc().signal(Signal::SIGCONT);
-    secure.ok(OWNER, "sh volume list");
 }
 
 #[test]

@@ -30,7 +30,7 @@ pub(super) fn shared_buckets() -> (Secure, [String; 2]) {
 }
 
 /// Starts a cluster with [`tree` and `flat`](create_buckets), for a test that changes more than its buckets.
-pub(super) fn own_buckets() -> Secure {
+pub(crate) fn own_buckets() -> Secure {
     let secure = Secure::start_with(ClusterOptions::single_replica(), Login::Name);
     create_buckets(&secure);
     assert!(secure.may_in_mount(ADMIN, "chmod 1777 s3v"));

@@ -1,24 +1,17 @@
 //! The rights of docs/guide/rights.md, on a cluster with security on.
 
-mod acls;
-mod checked_mount;
+pub(crate) mod acls;
+pub(crate) mod checked_mount;
 mod directories;
 mod guards;
 mod history;
-mod intruders;
-mod kerberos;
-mod listings;
-mod local_users;
-mod matrix;
-mod mount_hosts;
+pub(crate) mod kerberos;
+pub(crate) mod listings;
 mod named_keys;
-mod pauses;
 mod people;
 mod restores;
 mod s3_users;
-mod tokens;
 mod trash;
-mod two_interfaces;
 mod user_database;
 mod user_mount;
 mod users;
@@ -39,37 +32,37 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 
 /// Accounts of every Debian system. The first two share their primary group.
-const OWNER: &str = "sync";
-const MEMBER: &str = "nobody";
-const OTHER: &str = "games";
-const ADMIN: &str = "root";
+pub(crate) const OWNER: &str = "sync";
+pub(crate) const MEMBER: &str = "nobody";
+pub(crate) const OTHER: &str = "games";
+pub(crate) const ADMIN: &str = "root";
 
 /// The way in which commands and mounts name their user.
-enum Login {
+pub(crate) enum Login {
     /// `HADOOP_USER_NAME`, with security off and ACLs on.
     Name,
     Certificate,
     Ticket(Kdc),
 }
 
-struct Secure {
-    cluster: Cluster,
+pub(crate) struct Secure {
+    pub(crate) cluster: Cluster,
     /// The bytes that earlier tests have left in each audit log.
     audit_start: HashMap<PathBuf, usize>,
     login: Login,
 }
 
 impl Secure {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         Self::start_with(ClusterOptions::with_fso_buckets(), Login::Certificate)
     }
 
-    fn start_with(options: ClusterOptions, login: Login) -> Self {
+    pub(crate) fn start_with(options: ClusterOptions, login: Login) -> Self {
         Self::new(Cluster::start, options, login)
     }
 
     /// Like `start`, on a shared cluster. The test must leave the groups, policies and state of the accounts alone.
-    fn shared() -> Self {
+    pub(crate) fn shared() -> Self {
         Self::shared_with(ClusterOptions::with_fso_buckets(), Login::Certificate)
     }
 
@@ -123,7 +116,7 @@ impl Secure {
     }
 
     /// Builds a command with the user's login. `input` is a local file.
-    fn command(&self, user: &str, line: &str) -> Command {
+    pub(crate) fn command(&self, user: &str, line: &str) -> Command {
         let mut command = Command::new(binary());
         command
             .args(line.split(' '))
@@ -138,14 +131,14 @@ impl Secure {
         command
     }
 
-    fn ok(&self, user: &str, line: &str) -> String {
+    pub(crate) fn ok(&self, user: &str, line: &str) -> String {
         let output = self.command(user, line).output().unwrap();
         assert!(output.status.success(), "{user}: {line}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     }
 
     /// Runs these lines of `ozone sh` in one process.
-    fn execute(&self, user: &str, lines: impl IntoIterator<Item = String>) {
+    pub(crate) fn execute(&self, user: &str, lines: impl IntoIterator<Item = String>) {
         let mut command = self.command(user, "sh");
         command.args(lines.into_iter().map(|line| format!("--execute={line}")));
         let output = command.output().unwrap();
@@ -153,18 +146,18 @@ impl Secure {
     }
 
     /// Returns whether the command succeeds. Any failure must be a refusal.
-    fn may(&self, user: &str, line: &str) -> bool {
+    pub(crate) fn may(&self, user: &str, line: &str) -> bool {
         allowed(&self.command(user, line).output().unwrap(), line)
     }
 
     /// Like `may`, for a shell command in the trusted mount.
-    fn may_in_mount(&self, user: &str, script: &str) -> bool {
+    pub(crate) fn may_in_mount(&self, user: &str, script: &str) -> bool {
         let mut command = script_as(user, &self.cluster.mountpoint(), script);
         allowed(&command.output().unwrap(), script)
     }
 
     /// Mounts the namespace with the user's login.
-    fn mount(&self, user: &str) -> SecondMount {
+    pub(crate) fn mount(&self, user: &str) -> SecondMount {
         let dir = tempfile::tempdir().unwrap();
         let line = format!(
             "mount {} {}",
@@ -175,7 +168,7 @@ impl Secure {
             .adopt(SecondMount::spawn(self.command(user, &line), dir))
     }
 
-    fn s3(&self, user: &str) -> S3 {
+    pub(crate) fn s3(&self, user: &str) -> S3 {
         S3 {
             endpoint: endpoint(&self.cluster),
             id: user.to_owned(),
@@ -183,7 +176,7 @@ impl Secure {
         }
     }
 
-    fn audit_dir(&self) -> PathBuf {
+    pub(crate) fn audit_dir(&self) -> PathBuf {
         self.cluster.dir().join("audit")
     }
 
@@ -193,7 +186,7 @@ impl Secure {
     }
 
     /// Returns the lines that this test has added to the audit logs.
-    fn audit_log(&self) -> String {
+    pub(crate) fn audit_log(&self) -> String {
         self.audit_files()
             .map(|(path, mut bytes)| {
                 let start = self.audit_start.get(&path).copied().unwrap_or(0);
@@ -203,7 +196,7 @@ impl Secure {
     }
 
     /// Waits for a line of the audit log with all these words.
-    fn await_audit(&self, words: &[&str]) {
+    pub(crate) fn await_audit(&self, words: &[&str]) {
         wait_for(Duration::from_secs(60), || {
             let text = self.audit_log();
             let found = text
@@ -216,12 +209,12 @@ impl Secure {
     }
 }
 
-fn account(user: &str) -> User {
+pub(crate) fn account(user: &str) -> User {
     User::from_name(user).unwrap().expect("an account")
 }
 
 /// Builds a shell command that runs in `dir` with the user's uid.
-fn script_as(user: &str, dir: &Path, script: &str) -> Command {
+pub(crate) fn script_as(user: &str, dir: &Path, script: &str) -> Command {
     let (account, mut command) = (account(user), Command::new("sh"));
     command
         .arg("-c")
@@ -234,14 +227,14 @@ fn script_as(user: &str, dir: &Path, script: &str) -> Command {
 }
 
 /// Returns the value in the line `NAME=VALUE`.
-fn value_of(printed: &str, name: &str) -> String {
+pub(crate) fn value_of(printed: &str, name: &str) -> String {
     let mut pairs = printed.lines().filter_map(|line| line.split_once('='));
     let found = pairs.find(|pair| pair.0 == name);
     found.expect(printed).1.to_owned()
 }
 
 /// Parses `METHOD /PATH?QUERY|HEADER: VALUE|BODY`. Query, headers and body are optional.
-fn request(text: &str) -> Request {
+pub(crate) fn request(text: &str) -> Request {
     let mut parts = text.split('|');
     let (method, target) = parts.next().unwrap().split_once(' ').unwrap();
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
@@ -263,7 +256,7 @@ fn request(text: &str) -> Request {
     }
 }
 
-trait Signed {
+pub(crate) trait Signed {
     /// Signs and sends a [`request`].
     fn signed(&self, text: &str) -> Response;
 }
@@ -277,12 +270,12 @@ impl Signed for S3 {
 }
 
 /// DeleteObjects reports its refusals with the status 200.
-fn is_denied(response: &Response) -> bool {
+pub(crate) fn is_denied(response: &Response) -> bool {
     response.status == 403
         || (response.code() == "AccessDenied" && !response.text.contains("<Deleted>"))
 }
 
-fn allowed(output: &Output, what: &str) -> bool {
+pub(crate) fn allowed(output: &Output, what: &str) -> bool {
     let error = String::from_utf8_lossy(&output.stderr);
     let refusals = ["PERMISSION_DENIED", "Permission denied", "not permitted"];
     assert!(
@@ -343,66 +336,4 @@ fn policies_grants_and_temporary_keys_work_with_boto3() {
     owner.script_with("access.py", &[OTHER, &other.secret]);
     secure.await_audit(&[OTHER, "statement NoDrafts of the bucket policy denies it"]);
     secure.await_audit(&["S3GAudit", "198.51.100.1"]);
-}
-
-#[test]
-fn versions_and_object_lock_work_with_boto3_for_two_users() {
-    let secure = Secure::start_with(ClusterOptions::default(), Login::Certificate);
-    let (owner, other) = (secure.s3(OWNER), secure.s3(OTHER));
-    owner.script_with("object_lock.py", &[OTHER, &other.secret]);
-    owner.script_with("versions.py", &[OTHER, &other.secret]);
-}
-
-#[test]
-fn the_aws_cli_assumes_a_role_whose_policy_narrows_its_rights() {
-    let secure = Secure::start();
-    let s3 = secure.s3(OWNER);
-    for path in ["/jobs", "/jobs/in", "/jobs/secret"] {
-        assert_eq!(s3.call("PUT", path, b"").status, 200);
-    }
-    let policy = r#"{"Statement":{"Effect":"Allow","Action":"s3:GetObject","Resource":"arn:aws:s3:::jobs/in"}}"#;
-    let line = "sts assume-role --role-arn arn:aws:iam::123456789012:role/job --role-session-name job --policy";
-    let unlimited = line.trim_end_matches(" --policy");
-    let own = unlimited.replace("role/job", &format!("role/{OWNER}"));
-    for (line, reason) in [
-        (unlimited.to_owned(), "does not exist"),
-        (
-            format!("{own} --external-id partner"),
-            "ExternalId is not supported",
-        ),
-    ] {
-        let output = s3.aws_command().args(line.split(' ')).output().unwrap();
-        assert!(
-            String::from_utf8_lossy(&output.stderr).contains(reason),
-            "{output:?}"
-        );
-    }
-    s3.aws(&Vec::from_iter(own.split(' ')));
-    let reply = s3.aws(&Vec::from_iter(line.split(' ').chain([policy])));
-    let reply: serde_json::Value = serde_json::from_str(&reply).unwrap();
-    let given = |name| reply["Credentials"][name].as_str().unwrap().to_owned();
-    let job = S3 {
-        id: given("AccessKeyId"),
-        secret: given("SecretAccessKey"),
-        ..s3
-    };
-    let get = |key| {
-        let mut command = job.aws_command();
-        command.env("AWS_SESSION_TOKEN", given("SessionToken"));
-        command.args([
-            "s3api",
-            "get-object",
-            "--bucket=jobs",
-            "--key",
-            key,
-            "/dev/null",
-        ]);
-        command.output().unwrap()
-    };
-    let (inside, outside) = (get("in"), get("secret"));
-    assert!(inside.status.success(), "{inside:?}");
-    // The exit code differs between versions 1 and 2 of `aws`.
-    let error = String::from_utf8_lossy(&outside.stderr);
-    assert!(matches!(outside.status.code(), Some(254 | 255)), "{error}");
-    assert!(error.contains("AccessDenied"), "{error}");
 }

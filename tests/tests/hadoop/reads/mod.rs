@@ -2,7 +2,6 @@
 
 mod faults;
 mod layouts;
-mod striped;
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -14,14 +13,14 @@ use ozone_tests::hadoop::FileSystem;
 use ozone_tests::java::{self, Object};
 use serde_json::json;
 
-const MIB: usize = 1 << 20;
+pub(crate) const MIB: usize = 1 << 20;
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Makes the first failed read throw, instead of asking the OM again.
 const RETRIES: &str = "ozone.client.read.max.retries";
 
 /// Checks a whole read, a positioned read and the checksum of `/vol/{path}`.
 #[track_caller]
-fn assert_content(ofs: &FileSystem, path: &str, content: &[u8]) {
+pub(crate) fn assert_content(ofs: &FileSystem, path: &str, content: &[u8]) {
     let (path, steps) = (format!("/vol/{path}"), ofs.jvm().class("Reads"));
     assert!(ofs.read(&path).unwrap() == content, "{path}");
     let (at, stream) = (content.len() / 3, ofs.open(&path).unwrap());

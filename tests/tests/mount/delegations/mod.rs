@@ -1,10 +1,9 @@
 //! Directory delegations in a bucket that several clients use.
 
 mod crossing;
-mod faults;
 mod links;
 mod requests;
-mod visibility;
+pub(crate) mod visibility;
 
 use std::cell::Cell;
 use std::fs::{self, File};
@@ -18,25 +17,25 @@ use ozone_tests::{Cluster, ClusterOptions, metrics};
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// One bucket on two mounts.
-struct Team {
+pub(crate) struct Team {
     /// The name of the bucket in S3.
     name: String,
     /// `volume/bucket`.
-    bucket: String,
+    pub(crate) bucket: String,
     /// The bucket on `mount`, and on the cluster's own mount.
-    holder: PathBuf,
-    neighbour: PathBuf,
+    pub(crate) holder: PathBuf,
+    pub(crate) neighbour: PathBuf,
     attempts: Cell<usize>,
-    mount: SecondMount,
-    cluster: Cluster,
+    pub(crate) mount: SecondMount,
+    pub(crate) cluster: Cluster,
 }
 
 impl Team {
-    fn shared() -> Self {
+    pub(crate) fn shared() -> Self {
         Self::on(Cluster::shared())
     }
 
-    fn start(options: ClusterOptions) -> Self {
+    pub(crate) fn start(options: ClusterOptions) -> Self {
         Self::on(Cluster::start(options))
     }
 
@@ -56,7 +55,7 @@ impl Team {
     }
 
     /// Calls `attempt` with a new name until it succeeds. A stall of the machine empties queues.
-    fn retry<T>(&self, mut attempt: impl FnMut(&str) -> Result<T, String>) -> T {
+    pub(crate) fn retry<T>(&self, mut attempt: impl FnMut(&str) -> Result<T, String>) -> T {
         wait_for(TIMEOUT, || {
             let number = self.attempts.replace(self.attempts.get() + 1);
             attempt(&format!("try{number}")).inspect_err(|reason| println!("again: {reason}"))
@@ -64,13 +63,13 @@ impl Team {
     }
 
     /// Creates a directory, and waits until its mount holds it.
-    fn hold(&self, dir: &Path) {
+    pub(crate) fn hold(&self, dir: &Path) {
         fs::create_dir_all(dir).unwrap();
         self.cluster.await_delegation(dir);
     }
 
     /// The OM's requests whose operation is `counted`, with any result.
-    fn requests(&self, counted: impl Fn(&str) -> bool) -> u64 {
+    pub(crate) fn requests(&self, counted: impl Fn(&str) -> bool) -> u64 {
         let (_, text) = ozone_tests::http::get(self.cluster.om_http(), "/prom").unwrap();
         let count = |line: &str| {
             let (_, rest) = line
@@ -83,7 +82,7 @@ impl Team {
     }
 
     /// Fails if a change reaches the OM during `work`.
-    fn buffer(&self, work: impl FnOnce()) -> Result<(), String> {
+    pub(crate) fn buffer(&self, work: impl FnOnce()) -> Result<(), String> {
         let ops = [
             "Batch", "Create", "Commit", "Link", "Rename", "SetAttr", "Unlink",
         ];
@@ -93,21 +92,21 @@ impl Team {
         ensure(sent() == before, "the changes were not buffered")
     }
 
-    fn recalls(&self) -> u64 {
+    pub(crate) fn recalls(&self) -> u64 {
         metrics::directory_recalls(self.cluster.om_http())
     }
 }
 
-fn ensure(condition: bool, otherwise: &str) -> Result<(), String> {
+pub(crate) fn ensure(condition: bool, otherwise: &str) -> Result<(), String> {
     condition.then_some(()).ok_or_else(|| otherwise.to_owned())
 }
 
-fn fsync(path: &Path) {
+pub(crate) fn fsync(path: &Path) {
     File::open(path).unwrap().sync_all().unwrap();
 }
 
 /// Sorted.
-fn names(dir: &Path) -> Vec<String> {
+pub(crate) fn names(dir: &Path) -> Vec<String> {
     let entries = fs::read_dir(dir).unwrap();
     let mut names: Vec<_> = entries
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())

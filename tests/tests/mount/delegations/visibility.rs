@@ -6,7 +6,6 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 use nix::errno::Errno;
-use ozone_tests::java::Jvm;
 use ozone_tests::layout::link_count;
 use ozone_tests::ozone_fs;
 use ozone_tests::s3::S3;
@@ -14,11 +13,11 @@ use ozone_tests::shell::errno;
 
 use super::{Team, ensure, fsync, names};
 
-const CONTENT: &str = "buffered";
+pub(crate) const CONTENT: &str = "buffered";
 
 /// Calls `observe` with a directory `top`. The OM knows `top/mid/held` as empty. The holder has only that delegation,
 /// and has buffered `sub/file` in it.
-fn with_buffered(team: &Team, what: &str, observe: impl Fn(&str)) {
+pub(crate) fn with_buffered(team: &Team, what: &str, observe: impl Fn(&str)) {
     println!("{what}");
     team.retry(|top| {
         let held = team.holder.join(top).join("mid/held");
@@ -38,7 +37,7 @@ fn with_buffered(team: &Team, what: &str, observe: impl Fn(&str)) {
 }
 
 #[track_caller]
-fn assert_has_file(mid: &Path) {
+pub(crate) fn assert_has_file(mid: &Path) {
     assert_eq!(
         fs::read_to_string(mid.join("held/sub/file")).unwrap(),
         CONTENT
@@ -110,51 +109,6 @@ fn s3_requests_see_buffered_changes() {
             team.recalls() == recalls,
             "DeleteObjects, HeadBucket or ListBuckets has recalled another directory",
         )
-    });
-}
-
-#[test]
-fn hadoop_requests_see_buffered_changes_and_recall_no_others() {
-    let (jvm, team) = (Jvm::start(), Team::shared());
-    let ofs = jvm.connect(&team.cluster.ofs());
-    let at = |top: &str, rest: &str| format!("/{}/{top}/{rest}", team.bucket);
-    with_buffered(&team, "status", |top| {
-        assert_eq!(
-            ofs.status(&at(top, "mid/held/sub/file")).unwrap()["len"],
-            CONTENT.len()
-        );
-    });
-    with_buffered(&team, "listing", |top| {
-        assert_eq!(ofs.list(&at(top, "mid/held")).unwrap(), ["sub"])
-    });
-    with_buffered(&team, "mkdirs", |top| {
-        let refusal = ofs.mkdirs(&at(top, "mid/held/sub/file")).unwrap_err();
-        assert_eq!(refusal.class, "FileAlreadyExistsException");
-    });
-    with_buffered(&team, "rename", |top| {
-        assert!(ofs.rename(&at(top, "mid"), &at(top, "moved")).unwrap());
-        assert_has_file(&team.holder.join(top).join("moved"));
-    });
-    with_buffered(&team, "delete", |top| {
-        assert!(ofs.delete(&at(top, "mid"), true).unwrap());
-        assert!(!team.holder.join(top).join("mid/held/sub/file").exists());
-    });
-    team.retry(|top| {
-        for dir in ["held", "free/into"] {
-            ofs.mkdirs(&at(top, dir)).unwrap();
-        }
-        team.hold(&team.holder.join(top).join("held"));
-        ofs.write(&at(top, "free/file"), b"").unwrap();
-        team.hold(&team.holder.join(top).join("held"));
-        let recalls = team.recalls();
-        assert!(ofs.mkdirs(&at(top, "free/into")).unwrap());
-        assert!(
-            ofs.rename(&at(top, "free/file"), &at(top, "free/into"))
-                .unwrap()
-        );
-        assert_eq!(ofs.list(&at(top, "free/into")).unwrap(), ["file"]);
-        assert!(ofs.delete(&at(top, "free/into/file"), false).unwrap());
-        ensure(team.recalls() == recalls, "another directory was recalled")
     });
 }
 

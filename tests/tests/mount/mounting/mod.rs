@@ -10,9 +10,9 @@ use ozone_tests::shell::run;
 use ozone_tests::signal::await_exit;
 use ozone_tests::{Cluster, ClusterOptions};
 
-const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/mount/mounting");
+pub(crate) const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/mount/mounting");
 
-fn mount(cluster: &Cluster, path: &str) -> SecondMount {
+pub(crate) fn mount(cluster: &Cluster, path: &str) -> SecondMount {
     let source = format!("{}:{path}", cluster.om_address());
     cluster.adopt(SecondMount::start(
         &source,
@@ -21,7 +21,7 @@ fn mount(cluster: &Cluster, path: &str) -> SecondMount {
     ))
 }
 
-fn sh(dir: &Path, script: &str) -> String {
+pub(crate) fn sh(dir: &Path, script: &str) -> String {
     run(dir, "sh", &["-ec", script])
 }
 
@@ -145,23 +145,4 @@ fn a_program_of_32_bits_lists_and_seeks_in_a_directory() {
         run(&bucket, program.to_str().unwrap(), &[]),
         sh(&bucket, "ls -f")
     );
-}
-
-#[test]
-fn file_handles_of_snapshots_outlast_their_inodes_and_stay_inside_the_root() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    cluster.sh("volume create vol");
-    for layout in ["fso", "obs"] {
-        cluster.sh(&format!("bucket create --layout {layout} vol/{layout}"));
-        let bucket = cluster.mountpoint().join("vol").join(layout);
-        sh(&bucket, "mkdir x; sync .");
-        let inner = mount(&cluster, &format!("/vol/{layout}/x"));
-        let (a, b) = (bucket.display(), inner.path().display());
-        let script = format!("python3 {SOURCES}/../file_servers.py snapshot_handles {a} {b}");
-        assert_eq!(
-            sh(&bucket, &script),
-            "ESTALE ESTALE\n".repeat(2),
-            "{layout}"
-        );
-    }
 }

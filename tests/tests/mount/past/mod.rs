@@ -1,7 +1,5 @@
 //! `.snapshot` in each directory, and snapshots that are mounted by themselves.
 
-mod backups;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -11,11 +9,11 @@ use ozone_tests::shell::{errno, run};
 use ozone_tests::{Cluster, ClusterOptions};
 use serde_json::{Value, json};
 
-fn sh(dir: &Path, script: &str) -> String {
+pub(crate) fn sh(dir: &Path, script: &str) -> String {
     run(dir, "sh", &["-ec", script])
 }
 
-fn mount(cluster: &Cluster, path: &str) -> SecondMount {
+pub(crate) fn mount(cluster: &Cluster, path: &str) -> SecondMount {
     let source = format!("{}:/{}/{path}", cluster.om_address(), cluster.volume());
     cluster.adopt(SecondMount::start(
         &source,
@@ -25,7 +23,7 @@ fn mount(cluster: &Cluster, path: &str) -> SecondMount {
 }
 
 /// Creates a bucket of each layout, under the layout's name.
-fn buckets(cluster: &Cluster) -> [(&'static str, PathBuf); 2] {
+pub(crate) fn buckets(cluster: &Cluster) -> [(&'static str, PathBuf); 2] {
     let vol = cluster.volume();
     cluster.sh(&format!("volume create {vol}"));
     ["fso", "obs"].map(|layout| {

@@ -8,11 +8,11 @@ use std::process::{Command, Stdio};
 use ozone_tests::Cluster;
 use ozone_tests::cluster::binary;
 
-const APPENDS: &str = include_str!("appends.py");
+pub(crate) const APPENDS: &str = include_str!("appends.py");
 const PAUSES: &str = include_str!("pauses.py");
 
 /// Runs one function of `script`. The script prints requests, one per line, and waits for each reply.
-fn run(script: &str, scenario: &str) {
+pub(crate) fn run(script: &str, scenario: &str) {
     let cluster = Cluster::shared();
     let vol = cluster.volume();
     let here = cluster.bucket(&vol, "bucket");
@@ -38,53 +38,8 @@ fn run(script: &str, scenario: &str) {
 }
 
 #[test]
-fn appends_from_two_mounts_and_the_command_line_are_whole_and_in_order() {
-    run(APPENDS, "records");
-}
-
-#[test]
-fn appends_that_the_kernel_splits_are_not_interleaved() {
-    run(APPENDS, "large_records");
-}
-
-#[test]
-fn appends_from_many_buffers_are_not_interleaved() {
-    run(APPENDS, "gathered_records");
-}
-
-#[test]
-fn two_mounts_that_write_one_page_keep_each_others_bytes() {
-    run(APPENDS, "one_page");
-}
-
-#[test]
 fn a_log_that_another_mount_follows_is_buffered_between_the_reads() {
     run(APPENDS, "followed_log");
-}
-
-#[test]
-fn two_mounts_buffer_disjoint_ranges_and_keep_the_order_of_overlapping_writes() {
-    run(APPENDS, "ranges");
-}
-
-#[test]
-fn a_descriptor_that_has_just_written_sees_the_size_that_another_mount_has_set() {
-    run(APPENDS, "size_after_own_write");
-}
-
-#[test]
-fn random_calls_that_alternate_between_two_mounts_have_the_results_of_a_local_file() {
-    run(APPENDS, "exerciser");
-}
-
-#[test]
-fn a_reader_sees_no_zeros_during_concurrent_truncation() {
-    run(APPENDS, "truncation");
-}
-
-#[test]
-fn a_reader_sees_no_zeros_during_a_truncation_on_its_own_mount() {
-    run(APPENDS, "local_truncation");
 }
 
 #[test]

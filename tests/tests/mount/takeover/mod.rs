@@ -1,9 +1,8 @@
 //! A new server continues a mount after a crash and in an upgrade.
 
 mod drafts;
-mod load;
-mod mappings;
-mod store;
+pub(crate) mod mappings;
+pub(crate) mod store;
 
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
@@ -20,10 +19,10 @@ use ozone_tests::{Cluster, ClusterOptions};
 use crate::locks::program::{Program, signal, wait_until};
 
 /// So many crashes in a row end a mount.
-const CRASH_LOOP: usize = 10;
+pub(crate) const CRASH_LOOP: usize = 10;
 
 /// An eviction would hide a session that no server continues.
-fn without_evictions() -> ClusterOptions {
+pub(crate) fn without_evictions() -> ClusterOptions {
     ClusterOptions::single_replica().with("ozone.om.session.eviction.timeout=10h")
 }
 
@@ -33,13 +32,13 @@ fn bucket(cluster: &Cluster) -> String {
 }
 
 /// A mount whose server is replaced, beside that of the cluster.
-struct Fixture {
-    mount: SecondMount,
-    cluster: Cluster,
+pub(crate) struct Fixture {
+    pub(crate) mount: SecondMount,
+    pub(crate) cluster: Cluster,
 }
 
 impl Fixture {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         Self::with(|_| Command::new(binary()))
     }
 
@@ -48,7 +47,7 @@ impl Fixture {
         Self::on(Cluster::shared_with(without_evictions()), program)
     }
 
-    fn on(cluster: Cluster, program: impl FnOnce(&Cluster) -> Command) -> Self {
+    pub(crate) fn on(cluster: Cluster, program: impl FnOnce(&Cluster) -> Command) -> Self {
         fs::create_dir_all(cluster.mountpoint().join(bucket(&cluster))).unwrap();
         let (mut command, dir) = (program(&cluster), tempfile::tempdir().unwrap());
         command
@@ -59,25 +58,25 @@ impl Fixture {
         Self { mount, cluster }
     }
 
-    fn here(&self, name: &str) -> PathBuf {
+    pub(crate) fn here(&self, name: &str) -> PathBuf {
         self.mount.path().join(bucket(&self.cluster)).join(name)
     }
 
     /// The same file on the other mount.
-    fn there(&self, name: &str) -> PathBuf {
+    pub(crate) fn there(&self, name: &str) -> PathBuf {
         self.cluster
             .mountpoint()
             .join(bucket(&self.cluster))
             .join(name)
     }
 
-    fn crash(&self) {
+    pub(crate) fn crash(&self) {
         let server = self.mount.pid();
         signal(server, Signal::SIGKILL);
         self.await_successor(server);
     }
 
-    fn upgrade(&self) {
+    pub(crate) fn upgrade(&self) {
         let server = self.mount.pid();
         self.mount.signal(Signal::SIGHUP);
         self.await_successor(server);
@@ -101,7 +100,7 @@ impl Fixture {
 }
 
 /// Waits until a process holds the connection of a mount.
-fn await_device(process: u32) {
+pub(crate) fn await_device(process: u32) {
     wait_until("the process holds /dev/fuse", || {
         let open = fs::read_dir(format!("/proc/{process}/fd")).unwrap();
         let mut targets = open.flatten().flat_map(|it| fs::read_link(it.path()));
@@ -110,7 +109,7 @@ fn await_device(process: u32) {
 }
 
 /// Returns a process that has stored "old" in a file, and has an `flock` on it.
-fn lock_holder(path: &Path) -> Program {
+pub(crate) fn lock_holder(path: &Path) -> Program {
     Program::start(
         path,
         "start() or write('old') or os.fsync(fd) or lock('flock', 'write')",
@@ -248,19 +247,6 @@ fn a_remount_replaces_the_server() {
     assert!(helper.status().unwrap().success());
     fixture.await_successor(server);
     assert_eq!(holder.eval("write('new') or os.fsync(fd) or read()"), "new");
-}
-
-#[test]
-fn a_soft_mount_ends_if_no_server_can_take_over() {
-    let mut cluster = Cluster::start(ClusterOptions::single_replica());
-    let mount = cluster.mount_again_with("soft=10");
-    await_device(mount.guard_pid());
-    cluster.kill9();
-    signal(mount.pid(), Signal::SIGKILL);
-    await_exit(mount.guard_pid()).unwrap();
-    wait_until("the mount is disconnected", || {
-        statvfs(mount.path()).err() == Some(Errno::ENOTCONN)
-    });
 }
 
 #[test]
@@ -402,7 +388,7 @@ fn a_crash_loop_ends_the_mount_and_its_locks() {
     fixture.assert_crash_ends_mount("file");
 }
 
-fn without_resend() -> Fixture {
+pub(crate) fn without_resend() -> Fixture {
     Fixture::with(|_| {
         let mut command = Command::new(binary());
         command.env("OZONE_TEST_LINUX_5_14", "1");

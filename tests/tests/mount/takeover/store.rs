@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use nix::mount::{MntFlags, umount2};
 use nix::sys::signal::Signal;
 use nix::sys::statvfs::statvfs;
-use ozone_tests::cluster::{EVICTION_TIMEOUT, binary};
+use ozone_tests::cluster::binary;
 use ozone_tests::daemons::{is_mounted, unmount};
 use ozone_tests::signal::{await_exit, kill_child};
 use ozone_tests::{Cluster, ClusterOptions};
@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use super::{await_device, bucket, lock_holder};
 use crate::locks::program::{Program, signal, wait_until};
 
-struct Node {
+pub(crate) struct Node {
     store: Child,
     guard: Option<Child>,
     point: TempDir,
@@ -40,7 +40,7 @@ impl Node {
         Self::on(Cluster::shared_with(ClusterOptions::single_replica()))
     }
 
-    fn on(cluster: Cluster) -> Self {
+    pub(crate) fn on(cluster: Cluster) -> Self {
         let run = tempfile::tempdir().unwrap();
         fs::create_dir_all(cluster.mountpoint().join(bucket(&cluster))).unwrap();
         let mut node = Self {
@@ -59,11 +59,11 @@ impl Node {
         self.run.path().join("socket")
     }
 
-    fn here(&self, name: &str) -> PathBuf {
+    pub(crate) fn here(&self, name: &str) -> PathBuf {
         self.point.path().join(bucket(&self.cluster)).join(name)
     }
 
-    fn there(&self, name: &str) -> PathBuf {
+    pub(crate) fn there(&self, name: &str) -> PathBuf {
         self.cluster
             .mountpoint()
             .join(bucket(&self.cluster))
@@ -87,11 +87,11 @@ impl Node {
         String::from_utf8(output.stderr).unwrap()
     }
 
-    fn start_guard(&mut self) {
+    pub(crate) fn start_guard(&mut self) {
         self.guard = Some(self.command().spawn().unwrap());
     }
 
-    fn end_guard(&mut self, by: Signal) {
+    pub(crate) fn end_guard(&mut self, by: Signal) {
         let mut guard = self.guard.take().unwrap();
         signal(guard.id(), by);
         assert_eq!(guard.wait().unwrap().success(), by == Signal::SIGTERM);
@@ -186,19 +186,4 @@ fn a_restarted_store_gets_the_mount_again_and_loses_it_by_an_unmount() {
     assert!(node.guard.take().unwrap().wait().unwrap().success());
     node.start_guard();
     wait_until("a new mount exists", || is_mounted(node.point.path()));
-}
-
-#[test]
-fn a_successor_after_an_eviction_fails_the_holder_of_a_lost_lock_and_serves_new_work() {
-    let options = ClusterOptions::single_replica().evicting_after(EVICTION_TIMEOUT);
-    let mut node = Node::on(Cluster::start(options));
-    let holder = lock_holder(&node.here("file"));
-    node.end_guard(Signal::SIGTERM);
-    let rival = Program::open(&node.there("file"));
-    rival.run("lock('flock', 'write', wait=True) or write('new') or os.fsync(fd)");
-    node.start_guard();
-    assert_eq!(holder.eval("write('bad') or os.fsync(fd)"), "EIO");
-    holder.eval("os.close(fd)");
-    assert_eq!(holder.eval("start() or read()"), "new");
-    holder.run("write('end') or os.fsync(fd)");
 }

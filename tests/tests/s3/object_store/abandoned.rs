@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::Write;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 
 use nix::sys::signal::Signal;
 use ozone_tests::wait::wait_for;
@@ -12,7 +12,7 @@ use super::drafts::{TIMEOUT, append, enable_versions};
 use super::fixture::Fixture;
 
 /// Kills a mount that has appended "new" to the files `grown`, and has replaced the objects `edited` by "edit".
-fn crash(fixture: &Fixture, grown: &[&str], edited: &[&str]) {
+pub(crate) fn crash(fixture: &Fixture, grown: &[&str], edited: &[&str]) {
     edited.iter().for_each(|key| fixture.put(key, b"old"));
     crash_in_existing(fixture, grown, edited);
 }
@@ -39,7 +39,7 @@ fn crash_in_existing(fixture: &Fixture, grown: &[&str], edited: &[&str]) {
 }
 
 /// Waits for this listing, in which a star follows the drafts that are set aside.
-fn await_drafts(fixture: &Fixture, expected: &str) {
+pub(crate) fn await_drafts(fixture: &Fixture, expected: &str) {
     let bucket = &fixture.address;
     wait_for(TIMEOUT, || {
         let all: Vec<Value> =
@@ -52,7 +52,7 @@ fn await_drafts(fixture: &Fixture, expected: &str) {
     });
 }
 
-fn refusal(fixture: &Fixture, line: &str) -> String {
+pub(crate) fn refusal(fixture: &Fixture, line: &str) -> String {
     let output = fixture.cluster.ozone(&Vec::from_iter(line.split(' ')));
     assert!(!output.status.success(), "{line}");
     String::from_utf8(output.stderr).unwrap()
@@ -85,70 +85,6 @@ fn a_grown_draft_stays_in_the_mounts_until_a_writer_or_its_owner_publishes_it() 
     assert!(refusal(&fixture, "sh bucket delete s3v/bucket").contains("draft list"));
     fixture.cluster.sh("bucket delete -r -y s3v/bucket");
     doctor.clears("abandoned_drafts");
-}
-
-#[test]
-fn an_edit_a_put_a_deletion_and_a_restore_set_a_draft_aside_for_its_recovery() {
-    let fixture = Fixture::shared();
-    let bucket = &fixture.address;
-    fixture.put("deleted", b"");
-    fixture.put("restored", b"");
-    fixture
-        .cluster
-        .sh(&format!("snapshot create {bucket} first"));
-    crash(&fixture, &["deleted", "put", "restored"], &["edited"]);
-    await_drafts(&fixture, "deleted edited* put restored");
-    let put = fixture.s3.call_with_headers(
-        ("PUT", &fixture.path("put"), &[]),
-        &[("if-none-match", "*")],
-        b"put",
-    );
-    assert_eq!(put.status, 200, "{}", put.text);
-    fixture.call("DELETE", "deleted", b"");
-    await_drafts(&fixture, "deleted* edited* put* restored");
-    assert_eq!(fs::read(fixture.root().join("edited")).unwrap(), b"old");
-    assert!(refusal(&fixture, &format!("sh draft recover {bucket}/put")).contains("--to"));
-    fixture.put("dir/file", b"");
-    assert!(
-        refusal(&fixture, &format!("sh draft recover {bucket}/put --to dir")).contains("directory")
-    );
-    for (options, warnings) in [
-        ("deleted --dry-run", 0),
-        ("./restored --dry-run", 1),
-        ("", 1),
-    ] {
-        let line = format!("sh snapshot restore {bucket} first {options}");
-        let output = fixture
-            .cluster
-            .ozone(&Vec::from_iter(line.split_whitespace()));
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert!(output.status.success(), "{line}: {said}");
-        assert_eq!(
-            said.matches("abandoned draft of").count(),
-            warnings,
-            "{line}: {said}"
-        );
-    }
-    assert_eq!(fs::read(fixture.root().join("restored")).unwrap(), b"");
-    for (key, content) in [
-        ("deleted", "new"),
-        ("edited", "edit"),
-        ("put", "new"),
-        ("restored", "new"),
-    ] {
-        let to = format!("found/{key}");
-        fixture
-            .cluster
-            .sh(&format!("draft recover {bucket}/{key} --to {to}"));
-        assert_eq!(fixture.get(&to).unwrap(), content.as_bytes());
-        let mode = append(&fixture.root().join(&to), "!")
-            .metadata()
-            .unwrap()
-            .mode();
-        assert_eq!(mode & 0o777, 0o600);
-        assert_eq!(fixture.get(&to).unwrap(), format!("{content}!").as_bytes());
-    }
-    await_drafts(&fixture, "");
 }
 
 #[test]
@@ -187,25 +123,6 @@ fn replace_open_files(replace: fn(&Fixture, &str)) {
         .cluster
         .sh(&format!("draft recover {bucket}/open --to found"));
     assert_eq!(fixture.get("found").unwrap(), b"new");
-}
-
-#[test]
-fn drafts_take_quota_and_only_those_that_are_set_aside_expire() {
-    let mut fixture = Fixture::start();
-    fixture
-        .cluster
-        .sh("bucket setquota s3v/bucket --namespace-quota 3");
-    crash(&fixture, &["grown"], &["a", "b"]);
-    await_drafts(&fixture, "a* b* grown");
-    assert!(ozone_tests::content::write_durably(&fixture.root().join("a"), b"again").is_err());
-    fixture.call("DELETE", "b", b"");
-    fixture.cluster.sh("draft delete s3v/bucket/b");
-    assert!(File::create(fixture.root().join("more")).is_err());
-    fixture.cluster.kill9();
-    fixture.cluster.set("ozone.om.draft.expire.threshold=1s");
-    fixture.cluster.restart();
-    await_drafts(&fixture, "grown");
-    File::create(fixture.root().join("more")).unwrap();
 }
 
 #[test]

@@ -1,11 +1,6 @@
 //! `ozone admin datanode`, `container`, `pipeline`, `replicationmanager` and `containerbalancer`.
 
-mod balancer;
-mod closing;
-mod disks;
-mod drain;
 mod listings;
-mod stripes;
 
 use std::fs;
 use std::time::Duration;
@@ -16,12 +11,12 @@ use ozone_tests::wait::wait_for;
 use ozone_tests::{DaemonOptions, Daemons};
 use serde_json::Value;
 
-const TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 /// Too large to share a block with other files.
-const FILE_SIZE: usize = 1100 << 10;
+pub(crate) const FILE_SIZE: usize = 1100 << 10;
 
 /// No container stays without a replica, which would close only a minute after its datanodes' start.
-fn options(datanodes: usize, replication: &'static str) -> DaemonOptions {
+pub(crate) fn options(datanodes: usize, replication: &'static str) -> DaemonOptions {
     DaemonOptions {
         datanodes,
         replication,
@@ -33,28 +28,33 @@ fn options(datanodes: usize, replication: &'static str) -> DaemonOptions {
     }
 }
 
-fn words(line: &str) -> Vec<&str> {
+pub(crate) fn words(line: &str) -> Vec<&str> {
     ["admin"].into_iter().chain(line.split(' ')).collect()
 }
 
-fn admin(cluster: &Daemons, line: &str) -> String {
+pub(crate) fn admin(cluster: &Daemons, line: &str) -> String {
     cluster.succeed(&words(line))
 }
 
-fn json(cluster: &Daemons, line: &str) -> Value {
+pub(crate) fn json(cluster: &Daemons, line: &str) -> Value {
     serde_json::from_str(&admin(cluster, &format!("{line} --json"))).unwrap()
 }
 
-fn list(cluster: &Daemons, line: &str) -> Vec<Value> {
+pub(crate) fn list(cluster: &Daemons, line: &str) -> Vec<Value> {
     serde_json::from_value(json(cluster, line)).unwrap()
 }
 
-fn assert_admin_refused(cluster: &Daemons, line: &str, expected: &[&str]) {
+pub(crate) fn assert_admin_refused(cluster: &Daemons, line: &str, expected: &[&str]) {
     assert_refused(&Refused::from(&cluster.ozone(&words(line))), expected);
 }
 
 /// Waits until the value at a JSON pointer in a command's output is `expected`.
-fn await_value(cluster: &Daemons, line: &str, pointer: &str, expected: impl Into<Value>) {
+pub(crate) fn await_value(
+    cluster: &Daemons,
+    line: &str,
+    pointer: &str,
+    expected: impl Into<Value>,
+) {
     let expected = expected.into();
     wait_for(TIMEOUT, || match json(cluster, line) {
         found if found.pointer(pointer) == Some(&expected) => Ok(()),
@@ -63,7 +63,7 @@ fn await_value(cluster: &Daemons, line: &str, pointer: &str, expected: impl Into
 }
 
 /// Returns the UUID of datanode `n`, once it has registered.
-fn uuid(cluster: &Daemons, n: usize) -> String {
+pub(crate) fn uuid(cluster: &Daemons, n: usize) -> String {
     let command = cluster.daemon_command(ozone_tests::Daemon::Datanode(n));
     let port = |arg: &std::ffi::OsStr| {
         arg.to_str()?
@@ -88,36 +88,20 @@ fn uuid(cluster: &Daemons, n: usize) -> String {
     })
 }
 
-fn write_file(cluster: &Daemons, bucket: &str, n: u64) {
+pub(crate) fn write_file(cluster: &Daemons, bucket: &str, n: u64) {
     let path = cluster.mountpoint().join(format!("vol/{bucket}/{n}"));
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     write_durably(&path, &bytes(n, FILE_SIZE)).unwrap();
 }
 
 /// Reads files with a new client, which has no cache.
-fn assert_files(cluster: &Daemons, bucket: &str, numbers: std::ops::Range<u64>) {
+pub(crate) fn assert_files(cluster: &Daemons, bucket: &str, numbers: std::ops::Range<u64>) {
     for n in numbers {
         let output = cluster.ozone(&["sh", "key", "cat", &format!("vol/{bucket}/{n}")]);
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(
             output.stdout == bytes(n, FILE_SIZE),
             "{bucket}/{n}: {error}"
-        );
-    }
-}
-
-/// Closes the containers of these files.
-fn close_containers(cluster: &Daemons, files: std::ops::Range<u64>) {
-    for n in files {
-        let info = cluster.succeed(&["sh", "key", "info", &format!("vol/bucket/{n}")]);
-        let id =
-            &serde_json::from_str::<Value>(&info).unwrap()["ozoneKeyLocations"][0]["containerID"];
-        admin(cluster, &format!("container close {id}"));
-        await_value(
-            cluster,
-            &format!("container info {id}"),
-            "/containerInfo/state",
-            "CLOSED",
         );
     }
 }

@@ -2,11 +2,8 @@
 //! soak test.
 
 mod appends;
-mod prefixes;
 mod replaces;
-mod streams;
 
-use std::cell::RefCell;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
@@ -21,7 +18,6 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use appends::Appends;
-use prefixes::Prefixes;
 use replaces::Replaces;
 
 /// Number of appending writers, one per file.
@@ -58,7 +54,7 @@ impl Content {
 }
 
 /// The record of a writer's changes up to the crash.
-trait Written {
+pub(crate) trait Written {
     /// Returns the number of acknowledged changes.
     fn acked(&self) -> usize;
 
@@ -67,13 +63,15 @@ trait Written {
 }
 
 /// A writer thread, which reports each acknowledgement on a channel.
-type Writer = JoinHandle<Box<dyn Written + Send>>;
+pub(crate) type Writer = JoinHandle<Box<dyn Written + Send>>;
 
-fn start<W: Written + Send + 'static>(work: impl FnOnce() -> W + Send + 'static) -> Writer {
+pub(crate) fn start<W: Written + Send + 'static>(
+    work: impl FnOnce() -> W + Send + 'static,
+) -> Writer {
     std::thread::spawn(move || -> Box<dyn Written + Send> { Box::new(work()) })
 }
 
-fn start_writers(dir: &Path, rng: &mut StdRng, acks: &Sender<()>) -> Vec<Writer> {
+pub(crate) fn start_writers(dir: &Path, rng: &mut StdRng, acks: &Sender<()>) -> Vec<Writer> {
     let mut writers = Vec::new();
     for n in 0..FILES {
         let (path, seed, acks) = (dir.join(format!("file-{n}")), rng.random(), acks.clone());
@@ -84,12 +82,6 @@ fn start_writers(dir: &Path, rng: &mut StdRng, acks: &Sender<()>) -> Vec<Writer>
         writers.push(start(move || Replaces::run(&path, seed, &acks)));
     }
     writers
-}
-
-/// A single writer, so that no other writer's fsync empties the write-back queue.
-fn start_mix(dir: &Path, rng: &mut StdRng, acks: &Sender<()>) -> Vec<Writer> {
-    let (path, seed, acks) = (dir.join("tree"), rng.random(), acks.clone());
-    vec![start(move || Prefixes::run(&path, seed, &acks))]
 }
 
 /// Starts the writers of a round.
@@ -144,9 +136,9 @@ fn live(acks: &Receiver<()>, lifetime: Duration) {
 }
 
 /// A label and the fault that ends a round.
-type End<'a> = (&'a str, &'a dyn Fn(&mut Cluster));
+pub(crate) type End<'a> = (&'a str, &'a dyn Fn(&mut Cluster));
 
-fn survive(
+pub(crate) fn survive(
     cluster: &mut Cluster,
     load: Load,
     rounds: impl Iterator<Item = usize>,
@@ -175,7 +167,7 @@ fn survive(
     );
 }
 
-fn three_replicas() -> ClusterOptions {
+pub(crate) fn three_replicas() -> ClusterOptions {
     ClusterOptions {
         datanodes: 3,
         replication: Some("THREE"),
@@ -183,43 +175,12 @@ fn three_replicas() -> ClusterOptions {
     }
 }
 
-const KILL: End<'static> = ("kill -9", &Cluster::kill9);
-
-#[test]
-fn fsynced_data_survives_kill() {
-    let mut cluster = Cluster::start(ClusterOptions::single_replica());
-    survive(&mut cluster, start_writers, rounds(3), KILL);
-}
-
-#[test]
-fn replicated_fsynced_data_survives_kill() {
-    let mut cluster = Cluster::start(three_replicas());
-    survive(&mut cluster, start_writers, rounds(3), KILL);
-}
-
-#[test]
-fn fsynced_data_survives_kills_during_start() {
-    let start = Instant::now();
-    let mut cluster = Cluster::start(ClusterOptions::default());
-    let ready = start.elapsed();
-    let rng = RefCell::new(rng());
-    let end = |cluster: &mut Cluster| {
-        cluster.kill9();
-        for _ in 0..3 {
-            let moment = ready.mul_f64(rng.borrow_mut().random_range(0.0..1.0));
-            cluster.kill_during_start(moment);
-        }
-    };
-    survive(
-        &mut cluster,
-        start_writers,
-        rounds(3),
-        ("kill -9, and three during the start", &end),
-    );
-}
-
 /// Every server of the cluster is on the one disk that loses power.
-fn survive_power_cuts(options: ClusterOptions, load: Load, rounds: impl Iterator<Item = usize>) {
+pub(crate) fn survive_power_cuts(
+    options: ClusterOptions,
+    load: Load,
+    rounds: impl Iterator<Item = usize>,
+) {
     let disk = PowerDisk::new();
     let mut cluster = Cluster::start(ClusterOptions {
         dir: Some(disk.path().join("data")),
@@ -231,26 +192,10 @@ fn survive_power_cuts(options: ClusterOptions, load: Load, rounds: impl Iterator
     cluster.stop();
 }
 
-#[test]
-fn fsynced_data_survives_power_cuts() {
-    survive_power_cuts(ClusterOptions::single_replica(), start_writers, rounds(3));
-}
-
 /// All replicas lose power, so each must fsync before it counts towards the quorum.
 #[test]
 fn replicated_fsynced_data_survives_power_cuts() {
     survive_power_cuts(three_replicas(), start_writers, rounds(3));
-}
-
-#[test]
-fn a_kill_leaves_a_tree_that_existed() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
-    survive(&mut cluster, start_mix, rounds(3), KILL);
-}
-
-#[test]
-fn a_power_cut_leaves_a_tree_that_existed() {
-    survive_power_cuts(ClusterOptions::default(), start_mix, rounds(3));
 }
 
 #[test]

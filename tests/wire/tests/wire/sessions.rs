@@ -1,7 +1,5 @@
 //! The requests of a mount's session: the right to a delegation, and the end of the session.
 
-use std::time::Duration;
-
 use ozone_om::state::namespace::unlink::UNKNOWN_HOLDERS;
 use ozone_proto::namespace::{
     ByteRange, CloseSessionRequest, CommitRequest, CreateRequest, DelegateRangeRequest,
@@ -11,14 +9,14 @@ use ozone_proto::namespace::{
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{CreateSnapshotRequest, OmResponse, Status};
-use ozone_tests::cluster::{EVICTION_KEY, EVICTION_MESSAGE};
-use ozone_tests::wait::{outlast, wait_for};
+use ozone_tests::cluster::EVICTION_KEY;
+use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, Daemons};
 
 use crate::secure::{self, TIMEOUT, UNPRIVILEGED_USER, User, create_request};
 
 /// A session that behaves like that of a mount.
-struct Mount {
+pub(crate) struct Mount {
     user: User,
     session: u64,
     /// The last notice that it has received.
@@ -103,7 +101,7 @@ impl Mount {
 }
 
 /// Starts a cluster with ACLs, and a mount that holds `tree/dir/file` and then stays silent.
-async fn with_silent_holder(properties: &[(&str, &str)]) -> (Daemons, Mount, Inode) {
+pub(crate) async fn with_silent_holder(properties: &[(&str, &str)]) -> (Daemons, Mount, Inode) {
     let properties = [properties, &[(EVICTION_KEY, "3s")]].concat();
     let cluster = secure::start_with_properties(0, true, &properties);
     cluster.succeed(&["fs", "-mkdir", "/vol/tree/dir"]);
@@ -116,7 +114,7 @@ async fn with_silent_holder(properties: &[(&str, &str)]) -> (Daemons, Mount, Ino
 }
 
 /// The new leader waits for each holder in its whole bucket.
-fn restart_om(cluster: &mut Daemons) {
+pub(crate) fn restart_om(cluster: &mut Daemons) {
     cluster.kill9(Daemon::Om);
     cluster.start_one(Daemon::Om);
 }
@@ -435,17 +433,4 @@ async fn a_background_snapshot_passes_a_silent_mount_but_recalls_the_writes_of_o
     assert_eq!(writer.user.send(request).await.status(), Status::Ok);
     assert!(!silent.is_evicted().await);
     assert!(writer.recall_of(&file).await.is_some());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn the_retention_of_a_dead_mount_ends_although_no_leader_lasts_that_long() {
-    let (mut cluster, ..) = with_silent_holder(&[("ozone.om.session.retention", "12s")]).await;
-    wait_for(TIMEOUT, || {
-        outlast(Duration::from_secs(9), || ());
-        if cluster.log(Daemon::Om).contains(EVICTION_MESSAGE) {
-            return Ok(());
-        }
-        restart_om(&mut cluster);
-        Err("the session remains".to_owned())
-    });
 }

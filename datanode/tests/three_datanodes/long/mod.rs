@@ -1,0 +1,4 @@
+//! The tests that `make test` leaves to `make long-test`.
+
+mod flushes;
+mod replay;

@@ -1,0 +1,4 @@
+//! The long tests of [`crate::journal`].
+
+mod replay;
+mod trees;

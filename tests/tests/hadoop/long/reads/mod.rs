@@ -1,0 +1,3 @@
+//! The long tests of [`crate::reads`].
+
+mod striped;

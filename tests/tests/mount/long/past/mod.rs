@@ -1,0 +1,3 @@
+//! The long tests of [`crate::past`].
+
+mod backups;

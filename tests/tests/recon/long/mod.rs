@@ -1,0 +1,11 @@
+//! The tests that `make test` leaves to `make long-test`.
+
+mod accounting;
+mod https;
+mod metrics;
+mod mirror;
+mod offers;
+mod operations;
+mod round_robin;
+mod scale;
+mod terminal;

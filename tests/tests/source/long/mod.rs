@@ -1,0 +1,3 @@
+//! The tests that `make test` leaves to `make long-test`.
+
+mod features;
