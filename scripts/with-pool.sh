@@ -10,6 +10,8 @@ pool=${CARGO_TARGET_DIR:-$scripts/../target}/debug/ozone-test-pool
 source "$scripts/test-namespace.sh"
 
 scratch=$(mktemp -d -t oz.XXXX) || exit 1
+# Some tests use the mount as other users.
+chmod 755 "$scratch"
 trap 'rm -rf "$scratch"' EXIT
 [[ -z ${KEEP_DATA:-} ]] || trap - EXIT
 

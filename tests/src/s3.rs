@@ -107,17 +107,19 @@ impl Response {
 impl S3 {
     /// Creates a secret for the user `id`, and returns a client that uses it.
     pub fn of(cluster: &Cluster, id: &str) -> Self {
-        let output = cluster.ozone(&["s3", "getsecret", "-u", id]);
-        let text = tools::text(&output);
-        let secret = text
-            .lines()
-            .find_map(|line| line.strip_prefix("awsSecret="));
+        let secret = cluster.secret_of(id, || {
+            let text = tools::text(&cluster.ozone(&["s3", "getsecret", "-u", id]));
+            let secret = text
+                .lines()
+                .find_map(|line| line.strip_prefix("awsSecret="));
+            secret
+                .unwrap_or_else(|| panic!("no secret: {text}"))
+                .to_owned()
+        });
         Self {
             endpoint: endpoint(cluster),
             id: id.to_owned(),
-            secret: secret
-                .unwrap_or_else(|| panic!("no secret: {text}"))
-                .to_owned(),
+            secret,
         }
     }
 

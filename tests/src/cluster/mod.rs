@@ -378,9 +378,9 @@ impl Cluster {
     }
 
     fn log_tail(&self) -> String {
-        let log = self.log();
-        let start = log.len().saturating_sub(LOG_TAIL);
-        String::from_utf8_lossy(&log.as_bytes()[start..]).into_owned()
+        // On a shared cluster, the cause of a failure may precede the test.
+        let log = fs::read(self.log_file()).unwrap_or_default();
+        String::from_utf8_lossy(&log[log.len().saturating_sub(LOG_TAIL)..]).into_owned()
     }
 }
 
@@ -413,7 +413,7 @@ impl Drop for Cluster {
         assert_no_panic(&self.errors());
         fsck.assert_clean();
         if let Some(turn) = self.turn.take() {
-            turn.end(&stray_names);
+            turn.end(stray_names);
         }
     }
 }

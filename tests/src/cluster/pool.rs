@@ -5,21 +5,28 @@
 //! fault fails one test. Each other cluster must pass a deep fsck before it ends.
 
 use std::io::{BufRead, BufReader, Write};
+use std::net::Shutdown;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::Command;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Mutex};
 use std::thread;
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
 
 use super::sharing::{Grant, PASSED, POOL_VARIABLE, Request, suffix};
-use super::{Cluster, ClusterOptions};
+use super::{Cluster, ClusterOptions, send_signal};
 use crate::fsck::responds;
 
-/// Each idle cluster costs memory, and CPU time for its heartbeats.
-const MAX_IDLE_CLUSTERS: usize = 8;
+/// The timers of an idle cluster use as much CPU time in half a minute as the start of a new one.
+const MAX_IDLE_CLUSTERS: usize = 3;
 /// The data of all tests stays until the cluster ends, usually in memory.
 const MAX_TESTS_PER_CLUSTER: usize = 150;
+/// Ends a final check that hangs, as nextest ends a test.
+const CHECK_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// Runs a command whose tests can borrow clusters. Returns whether it has succeeded, and each cluster has passed fsck.
 pub fn run_with_pool(command: &mut Command) -> bool {
@@ -30,8 +37,15 @@ pub fn run_with_pool(command: &mut Command) -> bool {
     let status = thread::scope(|scope| {
         scope.spawn(|| {
             let connections = listener.incoming().map_while(Result::ok);
+            let mut tests = Vec::new();
             for test in connections.take_while(|_| !is_over.load(Ordering::Acquire)) {
+                let test = Arc::new(test);
+                tests.push(Arc::downgrade(&test));
                 scope.spawn(move || pool.serve(&test));
+            }
+            // A test that waits for a deadlocked mount survives SIGKILL, and keeps its connection until its cluster ends.
+            for test in tests.iter().filter_map(|test| test.upgrade()) {
+                let _ = test.shutdown(Shutdown::Both);
             }
         });
         let status = command.env(POOL_VARIABLE, &socket).status();
@@ -48,6 +62,8 @@ struct Pool {
     idle: Mutex<Vec<Member>>,
     turns: AtomicU32,
     clusters: AtomicU32,
+    /// The clusters that have ended without fsck, because a test had failed on them.
+    unchecked: AtomicU32,
     has_failed: AtomicBool,
 }
 
@@ -76,7 +92,14 @@ impl Pool {
         let has_passed =
             writeln!(test, "{grant}").is_ok() && lines.next().is_some_and(|line| line == PASSED);
         if !has_passed {
-            // The test has reported its failure with the log, and an fsck of its remains could hang.
+            // A test that was killed has printed no log.
+            let log = member.cluster.log_tail();
+            eprintln!(
+                "{} has failed on a shared cluster, whose log ends with:\n{log}",
+                request.test
+            );
+            // An fsck of the test's remains could hang.
+            self.unchecked.fetch_add(1, Ordering::Relaxed);
             member.cluster.kill9();
         }
         let surplus = if has_passed {
@@ -116,9 +139,22 @@ impl Pool {
 
     /// Ends a cluster, which runs fsck and looks for panics of the servers.
     fn retire(&self, Member { cluster, tests, .. }: Member) {
+        let pid = cluster.running.as_ref().map(|it| it.pid);
+        let (_checking, checked) = mpsc::channel::<()>();
+        thread::spawn(move || {
+            if let (Err(RecvTimeoutError::Timeout), Some(pid)) =
+                (checked.recv_timeout(CHECK_TIMEOUT), pid)
+            {
+                // Without its servers, fsck fails.
+                send_signal(pid, Signal::SIGKILL);
+            }
+        });
         let check = move || {
-            let has_died = cluster.running.as_ref().is_some_and(|it| !responds(it.pid));
-            assert!(!has_died, "the cluster has stopped: {}", cluster.errors());
+            assert!(
+                pid.is_none_or(responds),
+                "the cluster has stopped: {}",
+                cluster.errors()
+            );
             drop(cluster);
         };
         if catch_unwind(AssertUnwindSafe(check)).is_err() {
@@ -138,15 +174,15 @@ impl Pool {
                 scope.spawn(|| self.retire(member));
             }
         });
-        let [turns, clusters] =
-            [&self.turns, &self.clusters].map(|count| count.load(Ordering::Relaxed));
+        let [turns, clusters, unchecked] = [&self.turns, &self.clusters, &self.unchecked]
+            .map(|count| count.load(Ordering::Relaxed));
         let has_failed = self.has_failed.load(Ordering::Relaxed);
-        let outcome = if has_failed {
-            "a final check has failed: see above"
-        } else {
-            "no final check has failed"
+        let outcome = match (has_failed, unchecked) {
+            (true, _) => "a final check has failed, see above".to_owned(),
+            (false, 0) => "each has passed a deep fsck".to_owned(),
+            (false, _) => format!("{unchecked} had a failed test and no fsck"),
         };
-        eprintln!("{turns} tests shared {clusters} clusters, and {outcome}");
+        eprintln!("shared clusters: {clusters} served {turns} tests, and {outcome}");
         !has_failed
     }
 }

@@ -5,7 +5,7 @@
 //! stays for the final fsck, so the test must give [unique](Cluster::unique) names to everything that it creates.
 
 use std::fs::{self, Permissions};
-use std::io::{BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -65,10 +65,11 @@ impl Turn {
     }
 
     /// Returns the cluster to the pool, unless the test has failed.
-    pub(super) fn end(self, stray_names: &[String]) {
+    pub(super) fn end(self, stray_names: io::Result<Vec<String>>) {
         if thread::panicking() {
             return;
         }
+        let stray_names = stray_names.expect("the shared mount works at the end of the test");
         assert!(
             stray_names.is_empty(),
             "{stray_names:?} may collide with other tests of the shared cluster: name them with Cluster::unique"
@@ -148,7 +149,7 @@ impl Cluster {
         self.turn = Some(Turn {
             suffix: suffix(number),
             log_start: log.len() as usize,
-            earlier_names: self.names(),
+            earlier_names: self.names().expect("the shared mount"),
             pool,
         });
         self
@@ -166,6 +167,19 @@ impl Cluster {
         self.unique("vol")
     }
 
+    /// Returns the S3 secret of `user`, which `create` asks the OM for. The OM gives out a secret only once, so a shared
+    /// cluster keeps it for its later tests.
+    pub fn secret_of(&self, user: &str, create: impl FnOnce() -> String) -> String {
+        if self.turn.is_none() {
+            return create();
+        }
+        let file = self.home.join(format!("secret-of-{}", hex::encode(user)));
+        if !file.exists() {
+            fs::write(&file, create()).expect("the cluster's directory");
+        }
+        fs::read_to_string(file).expect("the cluster's directory")
+    }
+
     /// Makes a further mount of a shared cluster end its session when it is dropped.
     pub fn adopt(&self, mut mount: SecondMount) -> SecondMount {
         mount.ends_its_session = self.turn.is_some();
@@ -180,28 +194,20 @@ impl Cluster {
     }
 
     /// Returns the volumes and the buckets of S3 that this test has created without a unique name.
-    pub(super) fn stray_names(&self) -> Vec<String> {
+    pub(super) fn stray_names(&self) -> io::Result<Vec<String>> {
         let Some(turn) = self.turn.as_ref().filter(|_| !thread::panicking()) else {
-            return Vec::new();
+            return Ok(Vec::new());
         };
-        let mut names = self.names();
+        let mut names = self.names()?;
         names.retain(|name| !name.contains(&turn.suffix) && !turn.earlier_names.contains(name));
-        names
+        Ok(names)
     }
 
-    fn names(&self) -> Vec<String> {
-        let dirs = [self.mountpoint(), self.mountpoint().join(S3_VOLUME)];
-        let entries = dirs
-            .iter()
-            .flat_map(|dir| fs::read_dir(dir).expect("the shared mount"));
+    fn names(&self) -> io::Result<Vec<String>> {
+        let volumes = fs::read_dir(self.mountpoint())?;
+        let entries = volumes.chain(fs::read_dir(self.mountpoint().join(S3_VOLUME))?);
         entries
-            .map(|entry| {
-                entry
-                    .expect("the shared mount")
-                    .file_name()
-                    .to_string_lossy()
-                    .into_owned()
-            })
+            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
             .collect()
     }
 }

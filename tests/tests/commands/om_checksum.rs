@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use ozone_tests::cluster::copy_binary;
-use ozone_tests::{Cluster, Daemon, DaemonOptions, Daemons};
+use ozone_tests::{Daemon, DaemonOptions, Daemons};
 use serde_json::Value;
 
 const CHECKSUM: [&str; 3] = ["admin", "om", "checksum"];
@@ -44,14 +44,14 @@ fn the_checksum_changes_with_a_write_and_survives_a_crash() {
 
 #[test]
 fn an_ordinary_user_is_refused() {
-    let cluster = Cluster::shared();
+    let cluster = idle_cluster();
     // The build directory may be inaccessible to other users.
-    let program = cluster.scratch().join("ozone-copy");
+    let program = cluster.dir().join("ozone-copy");
     copy_binary(&program);
-    for path in [cluster.scratch(), &program] {
+    for path in [cluster.dir(), &program] {
         fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
     }
-    let om = format!("ozone.om.address={}", cluster.om_address());
+    let om = format!("ozone.om.address={}", cluster.property("ozone.om.address"));
     let output = Command::new(&program)
         .args(["--set", &om])
         .args(CHECKSUM)

@@ -64,14 +64,10 @@ fn the_text_has_problem_cause_effect_and_command_and_the_exit_code_follows_the_w
 #[test]
 fn every_rule_has_a_test_that_waits_for_its_finding() {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut files = find(&tests.join("tests/doctor"), &|_| true);
-    files.push(tests.join("wire/tests/wire/doctor.rs"));
-    files.push(tests.join("tests/servers/garbage/command.rs"));
-    files.push(tests.join("tests/servers/upgrade.rs"));
-    files.push(tests.join("tests/s3/object_store/abandoned.rs"));
-    files.push(tests.join("tests/s3/webhooks.rs"));
-    files.push(tests.join("tests/mount/kept_files.rs"));
-    files.extend(find(&tests.join("tests/servers/installation"), &|_| true));
+    let is_source = |file: &Path| file.extension().is_some_and(|end| end == "rs");
+    let files = ["tests", "wire/tests"]
+        .map(|dir| find(&tests.join(dir), &is_source))
+        .concat();
     let mut code: String = files
         .iter()
         .map(|file| fs::read_to_string(file).unwrap())

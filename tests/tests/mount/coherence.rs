@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use ozone_tests::cluster::{EVICTION_MESSAGE, SecondMount};
 use ozone_tests::content::write_durably;
 use ozone_tests::ports::free_ports;
-use ozone_tests::{Cluster, metrics};
+use ozone_tests::{Cluster, ClusterOptions, metrics};
 
 /// One bucket on two mounts.
 pub(crate) struct TwoMounts {
@@ -19,12 +19,11 @@ pub(crate) struct TwoMounts {
 }
 
 pub(crate) fn setup() -> TwoMounts {
-    setup_with("rw")
+    setup_on(Cluster::shared(), "rw")
 }
 
 /// The options are those of the second mount.
-fn setup_with(options: &str) -> TwoMounts {
-    let cluster = Cluster::shared();
+fn setup_on(cluster: Cluster, options: &str) -> TwoMounts {
     let vol = cluster.volume();
     let here = cluster.bucket(&vol, "bucket");
     let second = cluster.mount_again_with(options);
@@ -116,7 +115,7 @@ fn cli_changes_are_immediately_visible_on_mounts() {
 fn concurrent_creates_in_one_directory_do_not_wait_for_lease_expiry() {
     const FILES: usize = 200;
     let port = free_ports(1)[0];
-    let mounts = setup_with(&format!("metrics=127.0.0.1:{port}"));
+    let mounts = setup_on(Cluster::shared(), &format!("metrics=127.0.0.1:{port}"));
     // A mount has waited for the end of a lease in its kernel, or the OM has given up the leases of a mount.
     let expiries = || {
         let waits = [mounts.cluster.om_http(), port]
@@ -168,7 +167,8 @@ fn exclusive_creation_has_one_winner_among_mounts() {
 
 #[test]
 fn a_killed_mount_blocks_writers_only_briefly() {
-    let mut mounts = setup();
+    // The log of a shared cluster could show the eviction of another test's mount.
+    let mut mounts = setup_on(Cluster::start(ClusterOptions::default()), "rw");
     write_durably(&mounts.here.join("f"), b"1").unwrap();
     assert_eq!(fs::read(mounts.there.join("f")).unwrap(), b"1");
     mounts.second.kill9();

@@ -6,7 +6,6 @@ use ozone_tests::s3::S3;
 use ozone_tests::shell::run;
 use ozone_tests::{Cluster, content};
 
-use crate::root_key::client_of_root;
 pub(crate) const BUCKETS: [&str; 2] = ["fso", "obs"];
 
 pub(crate) fn shared() -> (Cluster, S3) {
@@ -19,7 +18,7 @@ pub(crate) fn with_buckets(cluster: Cluster) -> (Cluster, S3) {
         let bucket = cluster.unique(layout);
         cluster.sh(&format!("bucket create --layout {layout} s3v/{bucket}"));
     }
-    let s3 = client_of_root(&cluster);
+    let s3 = S3::of(&cluster, "root");
     (cluster, s3)
 }
 

@@ -8,14 +8,12 @@ use ozone_tests::s3::S3;
 use ozone_tests::shell::{errno, run};
 use ozone_tests::{Cluster, ClusterOptions};
 
-use crate::root_key::client_of_root;
-
 fn shared() -> (Cluster, S3) {
     with_bucket(Cluster::shared_with(ClusterOptions::with_fso_buckets()))
 }
 
 pub(crate) fn with_bucket(cluster: Cluster) -> (Cluster, S3) {
-    let (s3, bucket) = (client_of_root(&cluster), cluster.unique("bucket"));
+    let (s3, bucket) = (S3::of(&cluster, "root"), cluster.unique("bucket"));
     assert_eq!(s3.call("PUT", &format!("/{bucket}"), b"").status, 200);
     (cluster, s3)
 }

@@ -15,6 +15,5 @@ mod om_calls;
 mod open_files;
 mod refusals;
 mod retries;
-mod root_key;
 mod sign_in;
 mod signatures;

@@ -172,7 +172,9 @@ impl Secure {
         S3 {
             endpoint: endpoint(&self.cluster),
             id: user.to_owned(),
-            secret: value_of(&self.ok(user, "s3 getsecret"), "awsSecret"),
+            secret: self.cluster.secret_of(user, || {
+                value_of(&self.ok(user, "s3 getsecret"), "awsSecret")
+            }),
         }
     }
 

@@ -13,7 +13,7 @@ use ozone_tests::slow::{SlowDisks, SlowLinks};
 use ozone_tests::wait::{SetOnDrop, wait_for};
 use ozone_tests::{Daemon, DaemonOptions, Daemons, content};
 
-use crate::long::paused_datanode::assert_no_timeout;
+use crate::long::paused_datanode::{assert_no_timeout, log_failed_reads};
 
 const OM_TENURE: &str = "this OM is the leader";
 const SCM_TENURE: &str = "became the leader";
@@ -26,6 +26,7 @@ fn start(scms: &mut Scms) {
     let cluster = &mut scms.daemons;
     cluster.configure_oms(1..=3);
     cluster.start_datanodes_and_oms(3);
+    log_failed_reads(cluster);
     cluster.start_one(Daemon::Mount);
     cluster.bucket("vol", "bucket");
 }
