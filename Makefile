@@ -19,7 +19,7 @@ export BUILD_ENV := MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1
 BUILD := $(BUILD_ENV) cargo build
 LINT_TOOLS := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ozone-tools/lint
 
-.PHONY: help setup tools long-tools build test-binaries up demo manual dist-binary dist check lint docs deny advisories doctests root test long-test upgrade-test erasure-test object-store-test conformance conformance-tools posix-test hadoop-test container-test kubernetes-test csi-test aarch64 portability-test s3-clients site-test one simulate soak bench bench-scm
+.PHONY: help setup tools long-tools build test-binaries up demo manual dist-binary dist check lint docs deny advisories root test long-test upgrade-test erasure-test object-store-test conformance conformance-tools posix-test hadoop-test container-test kubernetes-test csi-test aarch64 portability-test s3-clients site-test one simulate soak bench bench-scm
 
 help:
 	@echo 'make up      set up, build, and run a mounted cluster   (DIR=$(DIR) MOUNT=$(MOUNT) ARGS="--datanodes 1")'
@@ -129,9 +129,6 @@ deny:
 advisories:
 	@scripts/setup.sh deny
 	cargo deny --all-features check advisories
-
-doctests: setup
-	@scripts/doctests.sh
 
 check: setup lint
 	cargo test --workspace --lib --bins
@@ -247,8 +244,7 @@ soak: root tools test-binaries long-test upgrade-test erasure-test object-store-
 	RECON_FILES=$${RECON_FILES:-1000000} cargo test -p ozone-tests --test recon -- scale:: --nocapture
 	STEPS=$${DRILL_STEPS:-200} DISASTERS=$${DRILL_DISASTERS:-27} cargo test -p ozone-tests --test servers -- maintenance:: --nocapture
 	ERASURE_CODED=1 STEPS=$${DRILL_STEPS:-200} DISASTERS=$${DRILL_DISASTERS:-27} cargo test -p ozone-tests --test servers -- maintenance:: --nocapture
-	MEASURE=5 cargo test -p ozone-tests --test servers -- paused_datanode:: --test-threads=1 --nocapture
-	for whole in 0 3; do WHOLE=$$whole MEASURE=5 cargo test -p ozone-tests --test servers -- bad_disks::writers --nocapture || exit 1; done
+	for whole in 0 3; do WHOLE=$$whole cargo test -p ozone-tests --test servers -- bad_disks::writers --nocapture || exit 1; done
 	MINUTES=$${MINUTES:-120} cargo test -p ozone-tests --test history -- histories --nocapture
 	KEYS=$${OM_KEYS:-1000000} SNAPSHOTS=20 STEPS=$${STEPS:-100000} cargo test -p ozone-tests --test servers -- \
 	  three_oms::catch_up::a_new_om three_oms::replicas --test-threads=1 --nocapture

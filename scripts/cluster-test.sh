@@ -13,12 +13,13 @@ log=$(mktemp) || exit 1
 scratch=$(mktemp -d -t oz.XXXX) || exit 1
 trap 'cat "$log"; rm -fd "$log" "$scratch"' EXIT
 
+run=(unshare "${NAMESPACES[@]}")
 if [[ $1 == --in-memory ]]; then
   shift
-  if fits_in_memory; then set -- sh -c "mount ${TMPFS[*]} \"\$0\" && TMPDIR=\$0 exec \"\$@\"" "$scratch" "$@"; fi
+  if fits_in_memory; then run=(in_namespace "$scratch" "${TMPFS[@]}" --); fi
 fi
 
-{ time unshare "${NAMESPACES[@]}" "$@" >"$log" 2>&1; } 2>>"${TEST_TIMES:-/dev/null}"
+{ time "${run[@]}" "$@" >"$log" 2>&1; } 2>>"${TEST_TIMES:-/dev/null}"
 status=$?
 # Additional mounts and gateways write to the test's output. Libraries have absolute paths.
 if grep -qaP ' panicked at (?!tests/)\w[\w/-]*/src/' "$log"; then

@@ -14,3 +14,12 @@ fits_in_memory() {
   available_kib=$(awk '/^MemAvailable:/ { print $2 }' /proc/meminfo)
   ((available_kib >= 8 << 20)) && [[ -z ${KEEP_DATA:-}${ON_DISK:-} ]]
 }
+
+# in_namespace DIR MOUNT_OPTION... -- COMMAND...
+# Runs a command in a new mount namespace, with a mount on DIR as its temporary directory.
+in_namespace() {
+  local dir=$1 options=()
+  shift
+  while [[ $1 != -- ]]; do options+=("$1") && shift; done
+  unshare "${NAMESPACES[@]}" sh -c "mount ${options[*]@Q} \"\$0\" && TMPDIR=\$0 exec \"\$@\"" "$dir" "${@:2}"
+}

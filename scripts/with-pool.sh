@@ -17,5 +17,4 @@ trap 'rm -rf "$scratch"' EXIT
 
 if fits_in_memory; then source=("${TMPFS[@]}"); else source=(--bind "$scratch"); fi
 # Only the pool uses the directory. The tests make their own.
-unshare "${NAMESPACES[@]}" sh -c "mount ${source[*]@Q} --make-shared \"\$0\" && TMPDIR=\$0 exec \"\$@\"" "$scratch" \
-  "$pool" env TMPDIR="${TMPDIR:-/tmp}" "$@"
+in_namespace "$scratch" "${source[@]}" --make-shared -- "$pool" env TMPDIR="${TMPDIR:-/tmp}" "$@"

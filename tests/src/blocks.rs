@@ -5,6 +5,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::Cluster;
 use crate::corrupt::find;
 use crate::wait::wait_for;
 
@@ -89,4 +90,10 @@ pub fn used(data: &Path) -> u64 {
         .iter()
         .filter_map(|file| Some(file.metadata().ok()?.blocks() * 512))
         .sum()
+}
+
+/// Returns how many bytes of the key are stored in blocks.
+pub fn in_blocks(cluster: &Cluster, key: &str) -> u64 {
+    let locations = BlockLocation::parse_all(&cluster.succeed(&["sh", "key", "info", key]));
+    locations.iter().map(|location| location.length).sum()
 }

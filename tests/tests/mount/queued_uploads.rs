@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
+use ozone_tests::blocks::in_blocks;
 use ozone_tests::content::bytes;
 use ozone_tests::signal::kill;
 use ozone_tests::wait::wait_for;
@@ -14,18 +15,6 @@ use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, metri
 const TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) const SIZE: usize = 200 << 10;
 pub(crate) const FILES: u64 = 40;
-
-/// Returns how many bytes of the key are stored in blocks.
-pub(crate) fn in_blocks(cluster: &Cluster, key: &str) -> u64 {
-    let output = cluster.ozone(&["sh", "key", "info", key]);
-    assert!(output.status.success(), "{output:?}");
-    let info: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
-    let locations = info["ozoneKeyLocations"].as_array().unwrap();
-    locations
-        .iter()
-        .map(|l| l["length"].as_u64().unwrap())
-        .sum()
-}
 
 #[test]
 fn a_closed_file_becomes_durable_while_its_only_datanode_hangs() {

@@ -5,12 +5,11 @@ use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
+use ozone_tests::blocks::in_blocks;
 use ozone_tests::content::{bytes, rng, rounds};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 use rand::RngExt;
-
-use crate::queued_uploads::in_blocks;
 
 /// Bytes of one append.
 const RECORD: usize = 300;
