@@ -87,6 +87,8 @@ pub(crate) enum Part {
     Protection,
     /// A light user beside the floods of another, and up to 10,000 simulated mounts. Runs only if it is named.
     Floods,
+    /// Writers and readers while a datanode or its disk hangs. Runs only if it is named.
+    Hangs,
     /// Apache Ozone's Hadoop client, with three copies. Runs only if it is named.
     Hadoop,
     /// One OM with up to 50 million keys. Runs only if it is named.

@@ -14,6 +14,7 @@ mod error;
 mod floods;
 mod growth;
 mod hadoop;
+mod hangs;
 mod machine;
 mod measure;
 mod memfs;
@@ -95,6 +96,7 @@ fn bench(args: &RunArgs) -> Result<()> {
             | Part::Erasure
             | Part::Protection
             | Part::Floods
+            | Part::Hangs
             | Part::Growth]
     ) {
         println!("{}\n", machine::conditions(args, &sizes));
@@ -144,6 +146,9 @@ fn bench(args: &RunArgs) -> Result<()> {
     }
     if args.only.contains(&Part::Floods) {
         floods::run(&dir.path().join("floods"), args)?;
+    }
+    if args.only.contains(&Part::Hangs) {
+        hangs::run()?;
     }
     if args.only.contains(&Part::Hadoop) {
         hadoop::run(&dir.path().join("hadoop"), &args.hadoop, &sizes)?;

@@ -20,6 +20,7 @@ pub mod follower;
 pub mod freeze;
 pub mod fsck;
 pub mod hadoop;
+pub mod hangs;
 pub mod hosts;
 pub mod http;
 pub mod java;

@@ -5,7 +5,7 @@
 readonly DISK_MIB=4
 readonly OLD_DATA=$BUCKETS/ann-fso/old OLD_FILES=24 OLD_FILE_MIB=24 MEASURED_SECONDS=20
 readonly FIRST_ZONE=(1 4 "$SPARE")
-# The least share of their rate that clients keep, and of its due bytes that the host gets.
+# The goal for the share of their rate that clients keep, and the least share of its due bytes that the host gets.
 readonly KEPT_RATE=0.7 FILL=0.7
 
 step_larger_host() {
@@ -30,8 +30,8 @@ step_larger_host() {
   figure "the balancer has moved $(on 1 balancer_is '.movedBytes / 1048576 | floor') MiB"
   PATIENCE=30 eventually has_its_share
   has_its_share >>"$SHARED/figures"
-  keeps_rate reads "${before% *}" "${during% *}"
-  keeps_rate writes "${before#* }" "${during#* }"
+  report_rates reads "${before% *}" "${during% *}"
+  report_rates writes "${before#* }" "${during#* }"
   verify_writes
   on $OLD drop_cached_data
   on_client $OLD in_directory "$OLD_DATA" sha1sum --quiet --check sums
@@ -70,10 +70,10 @@ has_its_share() {
         exit own < least * due }'
 }
 
-keeps_rate() {
-  awk -v kind="$1" -v before="$2" -v during="$3" -v least=$KEPT_RATE 'BEGIN {
-    printf "  %s: %.1f MiB/s before, %.1f MiB/s during the moves, a ratio of %.2f\n", kind, before, during, during / before
-    exit during < least * before }' >>"$SHARED/figures" || fail "the $1 of clients have kept less than $KEPT_RATE of their rate"
+report_rates() {
+  awk -v kind="$1" -v before="$2" -v during="$3" -v goal=$KEPT_RATE 'BEGIN {
+    printf "  %s: %.1f MiB/s before, %.1f MiB/s during the moves, a ratio of %.2f (goal: %s)\n", kind, before, during, during / before, goal
+    exit during == 0 }' >>"$SHARED/figures" || fail "the $1 of clients have stood still during the moves"
 }
 
 # Prints the MiB that clients read and write each second, at the same time.

@@ -1,76 +1,38 @@
 //! One disk of one datanode hangs or refuses writes.
 //!
-//! `MEASURE`: seconds of each period whose latencies are printed. `WHOLE`: number of datanodes that have their Raft
-//! logs on the data disk too.
+//! `WHOLE` sets the number of datanodes that have their Raft logs on the data disk too.
 
 use std::fs;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ozone_tests::content::{bytes, number, write_durably};
 use ozone_tests::corrupt::find;
 use ozone_tests::freeze::Frozen;
+use ozone_tests::hangs::{Writers, assert_no_timeout, remount, start_on};
 use ozone_tests::power::PowerDisk;
 use ozone_tests::shell::run;
-use ozone_tests::wait::{SetOnDrop, wait_for};
-use ozone_tests::{Daemon, DaemonOptions, Daemons, http};
-
-use crate::long::paused_datanode::{
-    WRITERS, assert_no_timeout, assert_records, await_records, log_failed_reads, period,
-    print_fsyncs, write_records,
-};
+use ozone_tests::wait::wait_for;
+use ozone_tests::{Daemon, http};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 /// Files that are read while a disk hangs. They have multiples of `FILE` bytes, to take every read path.
 const FILES: usize = 6;
 const FILE: usize = 200 << 10;
 
-fn start(disks: &[PowerDisk], whole: usize) -> Daemons {
-    let mut cluster = Daemons::new(DaemonOptions {
-        datanodes: disks.len(),
-        replication: if disks.len() < 3 { "ONE" } else { "THREE" },
-        properties: vec![
-            ("hdds.datanode.volume.min.free.space", "1MB"),
-            ("ozone.scm.container.size", "1GB"),
-            ("ozone.scm.block.size", "4MB"),
-            ("ozone.scm.stale.node.interval", "1m"),
-            ("ozone.scm.dead.node.interval", "5m"),
-        ],
-        ..DaemonOptions::default()
-    });
-    for (disk, n) in disks.iter().zip(1..) {
-        let dir = disk.path().display().to_string();
-        cluster.set_datanode_property(n, "hdds.datanode.dir", &format!("{dir}/data"));
-        if n <= whole {
-            cluster.set_datanode_property(n, "ozone.metadata.dirs", &format!("{dir}/metadata"));
-        }
+#[test]
+fn writers_and_readers_continue_when_any_one_disk_hangs() {
+    let disks = [(); 3].map(|()| PowerDisk::new());
+    let mut cluster = start_on(&disks, number("WHOLE", 2));
+    let bucket = cluster.bucket("vol", "bucket");
+    let old_file = |n: usize| (bucket.join(format!("old-{n}")), bytes(n as u64, n * FILE));
+    for (path, content) in (1..=FILES).map(old_file) {
+        write_durably(&path, &content).unwrap();
     }
-    log_failed_reads(&mut cluster);
-    cluster.start_servers();
-    cluster.start_one(Daemon::Mount);
-    cluster
-}
-
-/// Freezes a disk under the writers, which end before it is thawed. Returns the number of records of each.
-fn hang_under_writers(
-    cluster: &Daemons,
-    datanode: usize,
-    disk: &PowerDisk,
-    bucket: &Path,
-) -> [u64; WRITERS] {
-    let stop = AtomicBool::new(false);
-    let counts = [const { AtomicU64::new(0) }; WRITERS];
-    std::thread::scope(|scope| {
-        let (done, counts, stop) = (SetOnDrop(&stop), &counts, &stop);
-        let write = |n| {
-            let path = bucket.join(format!("{datanode}-{n}"));
-            scope.spawn(move || write_records(&path, n, &counts[n], stop))
-        };
-        let writers: Vec<_> = (0..WRITERS).map(write).collect();
-        let before = period();
-        let _frozen = Frozen::new(disk);
-        let (first, second) = (period(), period());
+    for (disk, datanode) in disks.iter().zip(1_usize..) {
+        let mut writers = Writers::start(&bucket, &datanode.to_string());
+        writers.await_records();
+        let frozen = Frozen::new(disk);
         // The datanode notices the hang itself, before any timeout of the others.
         wait_for(TIMEOUT, || {
             write_durably(&bucket.join("new"), &bytes(0, FILE)).unwrap();
@@ -80,45 +42,15 @@ fn hang_under_writers(
                 .then_some(())
                 .ok_or("the datanode has not skipped a chunk yet".to_owned())
         });
-        await_records(counts);
-        drop(done);
-        let fsyncs = Vec::from_iter(writers.into_iter().flat_map(|it| it.join().unwrap()));
-        println!("disk of datanode {datanode}");
-        print_fsyncs(&fsyncs, [before, (before.1, first.1), second]);
-        println!("{:>24}: {:?}", "longest read", read_old_files(bucket));
-        assert_no_timeout(cluster);
-    });
-    counts.map(AtomicU64::into_inner)
-}
-
-/// Returns the longest time for a file.
-fn read_old_files(bucket: &Path) -> Duration {
-    let read = |n| {
-        let began = Instant::now();
-        let content = fs::read(bucket.join(format!("old-{n}"))).unwrap();
-        let took = began.elapsed();
-        assert!(content == bytes(n as u64, n * FILE), "file {n}");
-        took
-    };
-    (1..=FILES).map(read).max().unwrap()
-}
-
-#[test]
-fn writers_and_readers_continue_when_any_one_disk_hangs() {
-    let disks = [(); 3].map(|()| PowerDisk::new());
-    let mut cluster = start(&disks, number("WHOLE", 2));
-    let bucket = cluster.bucket("vol", "bucket");
-    for n in 1..=FILES {
-        write_durably(&bucket.join(format!("old-{n}")), &bytes(n as u64, n * FILE)).unwrap();
-    }
-    for (disk, datanode) in disks.iter().zip(1..) {
-        let counts = hang_under_writers(&cluster, datanode, disk, &bucket);
-        // A new mount has a cold cache and an empty exclude list.
-        cluster.stop(Daemon::Mount);
-        cluster.start_one(Daemon::Mount);
-        for (n, count) in counts.into_iter().enumerate() {
-            assert_records(&bucket.join(format!("{datanode}-{n}")), n, count);
+        writers.await_records();
+        writers.stop();
+        for (path, content) in (1..=FILES).map(old_file) {
+            assert!(fs::read(&path).unwrap() == content, "{}", path.display());
         }
+        assert_no_timeout(&cluster);
+        drop(frozen);
+        remount(&mut cluster);
+        writers.assert_files();
     }
     cluster.stop_all();
 }
@@ -126,7 +58,7 @@ fn writers_and_readers_continue_when_any_one_disk_hangs() {
 #[test]
 fn a_volume_fails_when_its_database_cannot_be_written() {
     let disks = [PowerDisk::new()];
-    let mut cluster = start(&disks, 0);
+    let mut cluster = start_on(&disks, 0);
     let file = cluster.bucket("vol", "bucket").join("file");
     write_durably(&file, &bytes(1, FILE)).unwrap();
     // ext4 refuses writes to an immutable file, also through open descriptors. Block files stay writable.

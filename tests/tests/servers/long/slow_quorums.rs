@@ -8,12 +8,11 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use nix::sys::signal::Signal;
+use ozone_tests::hangs::{assert_no_timeout, log_failed_reads};
 use ozone_tests::scms::{ALL, Scms, TIMEOUT};
 use ozone_tests::slow::{SlowDisks, SlowLinks};
 use ozone_tests::wait::{SetOnDrop, wait_for};
 use ozone_tests::{Daemon, DaemonOptions, Daemons, content};
-
-use crate::long::paused_datanode::{assert_no_timeout, log_failed_reads};
 
 const OM_TENURE: &str = "this OM is the leader";
 const SCM_TENURE: &str = "became the leader";
