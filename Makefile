@@ -244,6 +244,7 @@ soak: root tools test-binaries long-test upgrade-test erasure-test object-store-
 	RECON_FILES=$${RECON_FILES:-1000000} cargo test -p ozone-tests --test recon -- scale:: --nocapture
 	STEPS=$${DRILL_STEPS:-200} DISASTERS=$${DRILL_DISASTERS:-27} cargo test -p ozone-tests --test servers -- maintenance:: --nocapture
 	ERASURE_CODED=1 STEPS=$${DRILL_STEPS:-200} DISASTERS=$${DRILL_DISASTERS:-27} cargo test -p ozone-tests --test servers -- maintenance:: --nocapture
+	"$(CARGO_TARGET_DIR)/debug/ozone-bench" --only hangs
 	for whole in 0 3; do WHOLE=$$whole cargo test -p ozone-tests --test servers -- bad_disks::writers --nocapture || exit 1; done
 	MINUTES=$${MINUTES:-120} cargo test -p ozone-tests --test history -- histories --nocapture
 	KEYS=$${OM_KEYS:-1000000} SNAPSHOTS=20 STEPS=$${STEPS:-100000} cargo test -p ozone-tests --test servers -- \

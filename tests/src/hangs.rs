@@ -139,6 +139,8 @@ impl Writers {
     pub fn await_records(&self) {
         let before = self.records();
         wait_for(Duration::from_secs(180), || {
+            let has_failed = self.threads.iter().any(JoinHandle::is_finished);
+            assert!(!has_failed, "a writer has failed, see its panic above");
             let now = self.records();
             let is_done = (0..WRITERS).all(|n| now[n] >= before[n] + SLOTS);
             is_done

@@ -1,6 +1,4 @@
 //! The output and the exit codes, a healthy cluster, and the coverage of the rules.
-//!
-//! `MEASURE`: the number of diagnoses under load. With it, none may have a finding, which takes a quiet machine.
 
 use std::fs;
 use std::path::Path;

@@ -162,7 +162,7 @@ fn a_draft_that_another_mount_removes_was_created_by_its_writer() {
 
 #[test]
 fn the_synced_file_of_a_killed_mount_is_announced() {
-    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let cluster = Cluster::start(ClusterOptions::single_replica());
     let mut mount = cluster.mount_again();
     let _open = LAYOUTS.map(|layout| {
         bucket(&cluster, layout);

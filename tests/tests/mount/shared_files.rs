@@ -28,7 +28,10 @@ pub(crate) struct Shared {
 
 impl Shared {
     fn start() -> Self {
-        let cluster = Cluster::shared();
+        Self::on(Cluster::shared())
+    }
+
+    fn on(cluster: Cluster) -> Self {
         let bucket = cluster.unique("bucket");
         let here = cluster.bucket("s3v", &bucket);
         let second = cluster.mount_again();
@@ -94,7 +97,7 @@ fn assert_unpacked(path: &Path) {
 
 #[test]
 fn a_new_file_in_a_shared_directory_costs_one_command_and_a_crash_keeps_the_order() {
-    let mut shared = Shared::start();
+    let mut shared = Shared::on(Cluster::start(ozone_tests::ClusterOptions::default()));
     shared.contend();
     shared.within(COMMANDS, 18, |attempt| {
         for (n, dir) in (0..16).zip([&shared.here, &shared.there].iter().cycle()) {

@@ -1,4 +1,6 @@
 //! The long tests of [`crate::command`].
+//!
+//! `MEASURE`: the number of diagnoses under load. With it, none may have a finding, which takes a quiet machine.
 
 use std::fs;
 use std::path::Path;

@@ -104,7 +104,10 @@ fn many_files_survive_a_kill_and_their_listing_is_streamed() {
     });
     let dir = populate(&cluster, files);
     cluster.kill9();
+    let start = Instant::now();
     cluster.restart();
+    let seconds = start.elapsed().as_secs_f64();
+    println!("restarted in {seconds:.1} s (the goal for 100,000 files: under 3 s)");
 
     let expected: BTreeSet<_> = (0..files).map(name).collect();
     let mount = cluster.mount_again_with("cached_inodes=500");
