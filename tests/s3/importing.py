@@ -106,7 +106,9 @@ class Source:
 
 
 class Proxy(http.server.ThreadingHTTPServer):
-    """Stands before a store. It records the requests, calls `before` for each, and damages the objects in `damaged`."""
+    """Stands before a store. It records the requests, calls `before` for each, and damages the objects in `damaged`.
+
+    `rewrite` gets the method, the target, the status and the body of each answer, and returns a status and a body."""
 
     request_queue_size = 128
 
@@ -114,6 +116,7 @@ class Proxy(http.server.ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), Forwarder)
         self.store, self.url = endpoint.removeprefix("http://"), f"http://127.0.0.1:{self.server_port}"
         self.requests, self.damaged, self.before = [], set(), lambda method, target: None
+        self.rewrite = lambda method, target, status, body: (status, body)
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def once(self, method, path, action):
@@ -136,12 +139,14 @@ class Forwarder(http.server.BaseHTTPRequestHandler):
         body = answer.read()
         if self.headers["Range"] and body and self.path.partition("?")[0] in self.server.damaged:
             body = bytes([body[0] ^ 1]) + body[1:]
-        self.send_response_only(answer.status)
+        status, sent = self.server.rewrite(self.command, self.path, answer.status, body)
+        self.send_response_only(status)
+        dropped = ["transfer-encoding", "connection", "server", *(["content-length"] if sent != body else [])]
         for name, value in answer.getheaders():
-            if name.lower() not in ("transfer-encoding", "connection", "server"):
+            if name.lower() not in dropped:
                 self.send_header(name, value)
         self.end_headers()
-        self.wfile.write(body)
+        self.wfile.write(sent)
         connection.close()
 
     do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = forward

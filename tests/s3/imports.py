@@ -6,8 +6,11 @@ import datetime
 import json
 import os
 import pathlib
+import re
 import subprocess
 import tempfile
+import urllib.parse
+from concurrent.futures import ThreadPoolExecutor
 
 from common import refused
 from importing import LAST, MIB, MORE, SCENARIO, Proxy, Source, assert_equal, fails, keys, new, ozone, read, state, upload, wait_for
@@ -161,6 +164,64 @@ def damage():
         assert source.run(old, target, LAST, "--waive", "objects")["skipped"] == 1
         assert keys(new, target) == ["parts", "small"]
         assert read(new, target, "parts") == read(new, old, "parts")
+
+
+def versioned_bucket(name, all_keys):
+    bucket = unique(name)
+    new.create_bucket(Bucket=bucket)
+    new.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda key: put(bucket, key), all_keys))
+    return bucket, bucket + "-copy"
+
+
+def raw_markers():
+    """As Ceph's gateway does, the store encodes the keys of a listing, but not its marker."""
+    partitions = [f"t/ts=10%3A{number:04}" for number in range(1005)]
+    old, copy = versioned_bucket("partitions", partitions)
+    marker = re.compile(rb"(?<=<NextKeyMarker>)[^<]+")
+    proxy.rewrite = lambda method, target, status, body: (status, marker.sub(lambda it: urllib.parse.unquote_to_bytes(it[0]), body))
+    source.run(old, copy, LAST)
+    assert keys(new, copy) == partitions
+
+
+def short_listing():
+    old, copy = versioned_bucket("short", ["deleted", "first", "replaced"])
+    skipped = [put(old, "lost"), put(old, "replaced", b"newer"), new.delete_object(Bucket=old, Key="deleted")["VersionId"]]
+
+    def skip(method, target, status, body):
+        def shown(entry):
+            is_skipped = any(it.encode() in entry[0] for it in skipped)
+            return b"" if is_skipped else entry[0].replace(b"<IsLatest>false", b"<IsLatest>true")
+        return status, re.sub(rb"<(Version|DeleteMarker)>.*?</\1>", shown, body)
+
+    proxy.rewrite = skip
+    source.fail(old, copy, LAST, naming=['"lost"', '"replaced"', '"deleted"', "stays read-only"])
+    proxy.rewrite = lambda method, target, status, body: (status, body)
+    source.run(old, copy, LAST)
+    assert_equal(new, old, copy)
+
+
+def transient_refusals():
+    def refuse(bucket, refused_method, code, times):
+        left = [times]
+
+        def rewrite(method, target, status, body):
+            if refused_method not in (method, "any") or not re.match(f"/{bucket}/key\\?versionId=", target) or left[0] == 0:
+                return status, body
+            left[0] -= 1
+            return 400, b"" if method == "HEAD" else f"<Error><Code>{code}</Code></Error>".encode()
+        proxy.rewrite = rewrite
+        return left
+
+    for number, refusal in enumerate([("GET", "RequestTimeout", 2), ("GET", "Unheard", 2), ("GET", "AccessDenied", 1), ("HEAD", "", 2)]):
+        old, copy = versioned_bucket(f"busy{number}", ["key"])
+        left = refuse(old, *refusal)
+        assert source.run(old, copy, LAST, "--waive", "objects")["skipped"] == 0, refusal
+        assert left == [0] and read(new, copy, "key") == b"text", refusal
+    old, copy = versioned_bucket("expired", ["key"])
+    refuse(old, "any", "ExpiredToken", -1)
+    source.fail(old, copy, LAST, "--waive", "objects", naming=["ExpiredToken"])
 
 
 def target():

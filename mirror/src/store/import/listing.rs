@@ -62,6 +62,16 @@ pub(super) fn millis(time: jiff::Timestamp) -> u64 {
     u64::try_from(time.as_millisecond()).unwrap_or(0)
 }
 
+/// Decodes a key of `page`, unless the store has ignored the request for encoded keys.
+pub(super) fn decode(page: &Element, key: &str) -> String {
+    match page.text("EncodingType") == "url" {
+        true => percent_decode_str(&key.replace('+', " "))
+            .decode_utf8_lossy()
+            .into_owned(),
+        false => key.to_owned(),
+    }
+}
+
 /// Sorts entries by key and the newest first, and gives each its time. Entries with one date keep their order.
 pub(super) fn order(objects: &mut Vec<Object>) {
     // A store can repeat an entry if the last one of its previous page is gone.
@@ -124,26 +134,26 @@ impl<'a> Pages<'a> {
         // An empty listing would remove all objects, and open the bucket without them.
         let is_truncated: bool = (page.text("IsTruncated").parse())
             .map_err(|_| store.failure("a listing does not say whether it is complete"))?;
-        let is_encoded = page.text("EncodingType") == "url";
-        let decoded = |text: &str| match is_encoded {
-            true => percent_decode_str(&text.replace('+', " "))
-                .decode_utf8_lossy()
-                .into_owned(),
-            false => text.to_owned(),
-        };
         // Some stores list all delete markers of a page after its versions.
         let (mut found, mut last_keys) = (std::mem::take(&mut self.held), [None, None]);
         for entry in &page.children {
             if matches!(&*entry.name, "Contents" | "Version" | "DeleteMarker") {
-                let object = self.object(entry, &decoded(entry.text("Key")))?;
+                let object = self.object(entry, &decode(&page, entry.text("Key")))?;
                 last_keys[usize::from(object.is_marker)] = Some(object.key.clone());
                 found.push(object);
             }
         }
         if is_truncated {
+            // Ceph's gateway encodes the keys of a page, but not the marker that repeats the last of them.
+            let marker = page.text("NextKeyMarker");
+            let is_last_key = |key: &String| marker.strip_prefix(&self.objects.prefix) == Some(key);
+            let marker = match last_keys.iter().flatten().any(is_last_key) {
+                true => marker.to_owned(),
+                false => decode(&page, marker),
+            };
             let mut next = match self.has_versions {
                 true => vec![
-                    ("key-marker", decoded(page.text("NextKeyMarker"))),
+                    ("key-marker", marker),
                     (
                         "version-id-marker",
                         page.text("NextVersionIdMarker").to_owned(),

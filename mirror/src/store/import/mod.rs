@@ -6,6 +6,7 @@
 //!
 //! The target is the only record of the progress: a pass offers it every entry, and it asks for the content that it lacks.
 
+mod census;
 mod digest;
 mod entry;
 mod hidden;

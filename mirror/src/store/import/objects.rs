@@ -27,6 +27,40 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
 const ESCAPED_IN_PATH: &AsciiSet = &ESCAPED.remove(b'/');
 /// The pauses before the repetitions of a request.
 const RETRY_PAUSES_MS: [u64; 5] = [100, 400, 1000, 3000, 10_000];
+/// The codes with which a store asks for a later attempt, also under the status 400 or 403.
+const TRANSIENT_CODES: [&str; 12] = [
+    "BandwidthLimitExceeded",
+    "KMS.ThrottlingException",
+    "PriorRequestNotComplete",
+    "RequestLimitExceeded",
+    "RequestThrottled",
+    "RequestThrottledException",
+    "RequestTimeout",
+    "RequestTimeoutException",
+    "SlowDown",
+    "Throttling",
+    "ThrottlingException",
+    "TooManyRequestsException",
+];
+/// The codes for an object that is closed to this user, archived, or encrypted with a key that the request lacks.
+const LASTING_CODES: [&str; 7] = [
+    "AccessDenied",
+    "InvalidArgument",
+    "InvalidObjectState",
+    "InvalidRequest",
+    "KMS.AccessDeniedException",
+    "KMS.DisabledException",
+    "KMS.NotFoundException",
+];
+/// The codes that are about our credentials or our clock, and so say nothing about the object of the request.
+const CREDENTIAL_CODES: [&str; 6] = [
+    "ExpiredToken",
+    "InvalidAccessKeyId",
+    "InvalidToken",
+    "InvalidTokenId",
+    "RequestTimeTooSkewed",
+    "TokenRefreshRequired",
+];
 
 type Pairs<'a> = &'a [(&'a str, &'a str)];
 
@@ -126,9 +160,7 @@ impl Objects {
 
     /// Whether the object has an ACL that names more than its owner, or that this user may not read.
     pub(super) async fn has_grants(&self, object: &Object) -> Result<bool> {
-        let response = self
-            .send(&Method::GET, &self.target(object, &[("acl", "")]), &[])
-            .await?;
+        let response = self.subresource(object, "acl").await?;
         let acl = Element::parse(response.body()).unwrap_or_default();
         Ok(response.status() == StatusCode::FORBIDDEN || names_others(&acl))
     }
@@ -147,8 +179,7 @@ impl Objects {
 
     /// Whether the store refuses to show a subresource of the object to this user.
     pub(super) async fn denies(&self, object: &Object, name: &str) -> Result<bool> {
-        let target = self.target(object, &[(name, "")]);
-        Ok(self.send(&Method::GET, &target, &[]).await?.status() == StatusCode::FORBIDDEN)
+        Ok(self.subresource(object, name).await?.status() == StatusCode::FORBIDDEN)
     }
 
     /// Returns the headers of the object, with its checksum.
@@ -255,17 +286,60 @@ impl Objects {
         if query.is_empty() && !object.e_tag.is_empty() {
             headers.push(("if-match", &tag));
         }
-        let response = self.send(&method, &target, &headers).await?;
+        let response = self.insist(&method, &target, &headers).await?;
         match response.status() {
             StatusCode::NOT_FOUND
             | StatusCode::METHOD_NOT_ALLOWED
             | StatusCode::PRECONDITION_FAILED
             | StatusCode::RANGE_NOT_SATISFIABLE => Err(MirrorError::Postponed),
-            StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN => Err(MirrorError::Damaged(format!(
+            status if is_refusal(status) => Err(MirrorError::Damaged(format!(
                 "the store refuses to read it ({}): it may be archived, closed to this user, or have a customer's key",
                 describe(&response)
             ))),
             _ => self.checked(&target, response),
+        }
+    }
+
+    /// Like [`send`](Self::send), but returns only a refusal that lasts, because a waiver then leaves the object behind for
+    /// good. One with a familiar code must come twice, and any other must outlast all pauses.
+    async fn insist(
+        &self,
+        method: &Method,
+        target: &str,
+        headers: Pairs<'_>,
+    ) -> Result<Response<Bytes>> {
+        let mut pauses = RETRY_PAUSES_MS.into_iter();
+        loop {
+            let mut response = self.send(method, target, headers).await?;
+            if !is_refusal(response.status()) {
+                return Ok(response);
+            }
+            // The answer to HEAD has no code.
+            if method == Method::HEAD {
+                let first_byte = [("range", "bytes=0-0")];
+                let explained = self.send(&Method::GET, target, &first_byte).await?;
+                if is_refusal(explained.status()) {
+                    response = explained;
+                }
+            }
+            let is_repetition = pauses.len() < RETRY_PAUSES_MS.len();
+            match pauses.next() {
+                Some(pause) if !(is_repetition && has_code(&response, &LASTING_CODES)) => {
+                    tokio::time::sleep(Duration::from_millis(pause)).await;
+                }
+                _ => return Ok(response),
+            }
+        }
+    }
+
+    /// Returns a subresource of the object, whatever the status. Only 403 is asked again: stores that lack the call answer 400.
+    async fn subresource(&self, object: &Object, name: &str) -> Result<Response<Bytes>> {
+        let target = self.target(object, &[(name, "")]);
+        match self.send(&Method::GET, &target, &[]).await? {
+            it if it.status() == StatusCode::FORBIDDEN => {
+                self.insist(&Method::GET, &target, &[]).await
+            }
+            response => Ok(response),
         }
     }
 
@@ -292,7 +366,10 @@ impl Objects {
         let mut pauses = RETRY_PAUSES_MS.into_iter();
         loop {
             match (self.attempt(request.clone()).await, pauses.next()) {
-                (Ok(response), _) if is_final(response.status()) => return Ok(response),
+                (Ok(response), _) if has_code(&response, &CREDENTIAL_CODES) => {
+                    return self.checked(request.uri().path(), response);
+                }
+                (Ok(response), _) if is_final(&response) => return Ok(response),
                 (_, Some(pause)) => tokio::time::sleep(Duration::from_millis(pause)).await,
                 (last, None) => return self.checked(request.uri().path(), last?),
             }
@@ -337,9 +414,23 @@ impl Objects {
     }
 }
 
-fn is_final(status: StatusCode) -> bool {
-    status == StatusCode::NOT_IMPLEMENTED
-        || !(status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS)
+fn is_final(response: &Response<Bytes>) -> bool {
+    match response.status() {
+        StatusCode::NOT_IMPLEMENTED => true,
+        StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => false,
+        status => !status.is_server_error() && !has_code(response, &TRANSIENT_CODES),
+    }
+}
+
+fn is_refusal(status: StatusCode) -> bool {
+    matches!(status, StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN)
+}
+
+/// Whether the response is a refusal with one of these codes.
+fn has_code(response: &Response<Bytes>, codes: &[&str]) -> bool {
+    is_refusal(response.status())
+        && error_code(&String::from_utf8_lossy(response.body()))
+            .is_some_and(|code| codes.contains(&code))
 }
 
 /// Omits the rest of the body, which may repeat the signed request.

@@ -8,6 +8,7 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use ozone_client::objects::ListRequest;
 
+use super::census;
 use super::entry::{NO_DIGEST, Reader, identity};
 use super::hidden::{self, Hidden, MAX_HIDDEN};
 use super::listing::{self, Object, Pages};
@@ -269,18 +270,59 @@ impl Pass<'_> {
                 }
             }
         }
+        match count {
+            0 => self.compare_with_census().await,
+            _ => Ok(count),
+        }
+    }
+
+    /// Returns the number of current objects in which the target differs from the [`census`] of the source.
+    async fn compare_with_census(&self) -> Result<u64> {
+        let objects = &*self.reader.objects;
+        let ends = move || {
+            [
+                census::current_objects(objects),
+                listing::of_target(self.to, false),
+            ]
+        };
+        let (mut pairs, mut count) = (join(ends), 0);
+        while let Some(pair) = pairs.try_next().await? {
+            let Some(object) = pair.iter().flatten().next() else {
+                continue;
+            };
+            if self.is_directory(object) || self.reader.omitted.lock().has_version_of(&object.key) {
+                continue;
+            }
+            let differs = match &pair {
+                [Some(original), Some(copy)] => !has_content_of(copy, original),
+                // A listing proves no deletion.
+                [None, Some(copy)] => hidden::look_up(objects, copy)
+                    .await?
+                    .is_none_or(|it| it.is_marker),
+                _ => true,
+            };
+            count += u64::from(differs);
+            if differs && count <= NAMED_DIFFERENCES {
+                let problem = "differs between the store's two kinds of listing: if it stays so, name it with --hidden-keys";
+                self.reader.meter.name(object.key.as_bytes(), problem);
+            }
+        }
         Ok(count)
     }
 }
 
-fn difference(original: &Object, copy: &Object) -> Option<&'static str> {
+fn has_content_of(copy: &Object, original: &Object) -> bool {
     let has_tag = original.is_marker
         || original.e_tag.is_empty()
         || matches!(
             copy.e_tag.strip_prefix(&original.e_tag),
             Some("" | NO_DIGEST)
         );
-    if !has_tag || (original.size, original.is_marker) != (copy.size, copy.is_marker) {
+    has_tag && (original.size, original.is_marker) == (copy.size, copy.is_marker)
+}
+
+fn difference(original: &Object, copy: &Object) -> Option<&'static str> {
+    if !has_content_of(copy, original) {
         Some("has other content at the target")
     } else if original.is_latest != copy.is_latest {
         Some(OTHER_LATEST)

@@ -45,6 +45,21 @@ fn damaged_and_unreadable_objects_are_named_and_never_served() {
 }
 
 #[test]
+fn a_listing_continues_at_a_marker_that_the_store_has_not_encoded() {
+    run_shared("raw_markers");
+}
+
+#[test]
+fn the_last_pass_finds_the_entries_that_the_listing_of_versions_has_skipped() {
+    run_shared("short_listing");
+}
+
+#[test]
+fn a_transient_refusal_never_counts_as_a_damaged_object() {
+    run_shared("transient_refusals");
+}
+
+#[test]
 fn lifecycle_rules_wait_for_the_last_pass_and_no_other_owner_gets_the_data() {
     run("imports.py", "target");
 }
