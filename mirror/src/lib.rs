@@ -19,5 +19,5 @@ pub use bucket::Bucket;
 pub use command::{Ends, MirrorCommand, run};
 pub use error::MirrorError;
 pub use meter::Render;
-pub use protection::{Protection, lost_minio_rights, sorted_policy, translate_minio_policy};
+pub use protection::{Protection, lost_minio_rights, sorted_policy, translate_minio_user_policy};
 pub use store::{ImportOptions, StoreOptions};

@@ -1,13 +1,15 @@
 //! Rewrites a policy of MinIO so that it means the same here.
 //!
 //! Suppose that a policy denies `s3:GetObject` on `payroll`. MinIO then refuses its versions too, but S3 checks only
-//! `s3:GetObjectVersion` for a request with a version id.
+//! `s3:GetObjectVersion` for a request with a version id. Against the policy of a user, MinIO also checks a request for the
+//! bucket itself as if it were for the resource `payroll/`, so that `payroll/*` covers listings and settings. In S3, only
+//! `payroll` covers those.
 
 use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::policy::members;
+use super::policy::{ARN, members};
 
 /// Each action with the one for versions that it includes in MinIO.
 const TWINS: [(&str, &str); 7] = [
@@ -60,8 +62,8 @@ const NARROWED: [(&str, Option<&str>, &str); 7] = [
     ),
 ];
 
-/// Adds the actions for versions, or returns why the policy cannot travel.
-pub fn translate_minio_policy(document: &mut Value) -> Result<(), String> {
+/// Adds the actions for versions, or returns why the policy cannot travel. The policy of a bucket needs no more.
+pub(super) fn translate_minio_policy(document: &mut Value) -> Result<(), String> {
     for statement in members(document, "Statement") {
         let denies = statement["Effect"] == "Deny";
         for (field, restricts) in [("Action", denies), ("NotAction", !denies)] {
@@ -84,6 +86,51 @@ pub fn translate_minio_policy(document: &mut Value) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Rewrites the policy of a user, a group or a key, or returns why it cannot travel.
+pub fn translate_minio_user_policy(document: &mut Value) -> Result<(), String> {
+    translate_minio_policy(document)?;
+    for statement in members(document, "Statement") {
+        let denies = statement["Effect"] == "Deny";
+        if !is_only_about_objects(statement) {
+            add_buckets(statement, "Resource", denies);
+            add_buckets(statement, "NotResource", !denies);
+        }
+    }
+    Ok(())
+}
+
+fn is_only_about_objects(statement: &mut Value) -> bool {
+    let is_about_objects = |action: &str| {
+        !action.contains(['*', '?'])
+            && !action.contains("Bucket")
+            && (action.contains("Object") || action.contains("Multipart"))
+    };
+    let actions = members(statement, "Action");
+    !actions.is_empty()
+        && actions
+            .iter()
+            .all(|it| it.as_str().is_some_and(is_about_objects))
+}
+
+/// Adds the bucket of each resource in `field` that matches `BUCKET/`. `restricts` tells whether that takes permissions away.
+fn add_buckets(statement: &mut Value, field: &str, restricts: bool) {
+    let bucket_of = |resource: &Value| {
+        let path = resource.as_str()?.strip_prefix(ARN)?;
+        let bucket = path.trim_end_matches('*').strip_suffix(['/', '?'])?;
+        // A pattern such as `*-logs` would also match keys with that end in any bucket, so no grant gets it.
+        let is_exact = path.contains('/') && !bucket.trim_end_matches('*').contains(['*', '?']);
+        let is_bucket = !bucket.is_empty() && !bucket.contains('/');
+        (is_bucket && (restricts || is_exact)).then(|| Value::from(format!("{ARN}{bucket}")))
+    };
+    let mut resources = members(statement, field).to_vec();
+    let mut buckets = Vec::from_iter(resources.iter().filter_map(bucket_of));
+    buckets.retain(|it| !resources.contains(it));
+    if !buckets.is_empty() {
+        resources.append(&mut buckets);
+        statement[field] = resources.into();
+    }
 }
 
 /// Returns the requests that the policy allows in MinIO, but not here.
@@ -169,6 +216,27 @@ mod tests {
         let mut policy =
             json!({"Statement": {"Effect": "Deny", "NotAction": "s3:GetObjectVersion"}});
         assert!(translate_minio_policy(&mut policy).is_err());
+    }
+
+    #[test]
+    fn a_resource_that_matches_the_bucket_in_minio_covers_it_here() {
+        let arns = |paths: &[&str]| Value::from_iter(paths.iter().map(|it| format!("{ARN}{it}")));
+        for (effect, field, action, given, expected) in [
+            ("Deny", "Resource", "s3:*", "a/*", &["a/*", "a"][..]),
+            ("Deny", "Resource", "s3:ListBucket", "a/", &["a/", "a"]),
+            ("Deny", "Resource", "s3:*", "*-a/*", &["*-a/*", "*-a"]),
+            ("Allow", "NotResource", "s3:*", "*-a/*", &["*-a/*", "*-a"]),
+            ("Allow", "Resource", "s3:Get*", "a*/*", &["a*/*", "a*"]),
+            ("Allow", "Resource", "s3:*", "*-a/*", &["*-a/*"]),
+            ("Deny", "NotResource", "s3:*", "*-a/*", &["*-a/*"]),
+            ("Deny", "Resource", "s3:*", "a/b/*", &["a/b/*"]),
+            ("Deny", "Resource", "s3:PutObject", "a/*", &["a/*"]),
+        ] {
+            let statement = json!({"Effect": effect, "Action": action, field: arns(&[given])});
+            let mut policy = json!({"Statement": statement});
+            translate_minio_user_policy(&mut policy).unwrap();
+            assert_eq!(policy["Statement"][field], arns(expected), "{statement}");
+        }
     }
 
     #[test]

@@ -17,7 +17,8 @@ use prost::Message;
 
 pub(crate) use self::carrier::Carrier;
 use self::merge::digest;
-pub use self::minio::{lost_minio_rights, sorted_policy, translate_minio_policy};
+use self::minio::translate_minio_policy;
+pub use self::minio::{lost_minio_rights, sorted_policy, translate_minio_user_policy};
 use self::volume::VolumeAccess;
 use crate::bucket::Bucket;
 use crate::error::{MirrorError, Result};

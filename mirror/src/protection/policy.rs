@@ -2,6 +2,8 @@
 
 use serde_json::{Result, Value, json};
 
+/// The start of each resource.
+pub(super) const ARN: &str = "arn:aws:s3:::";
 /// No bucket has this name.
 const ANY_BUCKET: &str = "$BUCKET";
 
@@ -64,7 +66,6 @@ pub(super) fn members<'a>(object: &'a mut Value, field: &str) -> &'a mut [Value]
 
 /// A resource can name only its own bucket, or a link through which the policy was set.
 fn rename(statement: &mut Value, to: &str) {
-    const ARN: &str = "arn:aws:s3:::";
     for field in ["Resource", "NotResource"] {
         for resource in members(statement, field) {
             if let Some(path) = resource.as_str().and_then(|it| it.strip_prefix(ARN))

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use jiff::Timestamp;
-use ozone_mirror::{sorted_policy, translate_minio_policy};
+use ozone_mirror::{sorted_policy, translate_minio_user_policy};
 use ozone_proto::om::CreateS3KeyRequest;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -153,7 +153,7 @@ fn values(field: &Value) -> &[Value] {
 /// Returns the document that means the same here.
 pub(super) fn translated(policy: &Value) -> Result<String, String> {
     let mut policy = policy.clone();
-    translate_minio_policy(&mut policy)?;
+    translate_minio_user_policy(&mut policy)?;
     Ok(sorted_policy(&policy).to_string())
 }
 
