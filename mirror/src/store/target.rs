@@ -28,13 +28,16 @@ use crate::source::Round;
 use crate::target::{Target, id_of};
 use crate::verify::Findings;
 
+/// How long a new mirror keeps earlier rounds. Without them, the round after a wrong `rm` would replace the only copy.
+const DEFAULT_KEEP_FOR: Duration = Duration::from_hours(7 * 24);
+
 /// The options of a mirror to an S3 store.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct StoreOptions {
     /// Allows encrypted files to reach an S3 store as plain text.
     #[arg(long)]
     decrypt: bool,
-    /// Keeps earlier rounds in an S3 store for this time, such as 7d. The store remembers it.
+    /// Keeps earlier rounds in an S3 store for this time. The store remembers it. A new mirror begins with 7d, or with 0s for a GDPR bucket.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_unit)]
     pub(crate) keep_for: Option<Duration>,
 }
@@ -73,6 +76,9 @@ pub(crate) async fn open(url: &str, source: &Bucket, options: StoreOptions) -> R
         }
         head.manifest.mirror = id_of([&identity, &format!("{}/{}", store.endpoint, store.prefix)]);
         head.manifest.source = identity;
+        if !bucket.metadata.contains(&gdpr_flag()) {
+            head.manifest.keep_ms = DEFAULT_KEEP_FOR.as_millis() as u64;
+        }
     } else if head.manifest.source != identity {
         return Err(store.refusal(format!(
             "has other data, from {}: name a new prefix",

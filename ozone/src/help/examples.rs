@@ -121,7 +121,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("Get an older content beside the present file", "ozone undelete ./notes.txt --id 17 --to ./notes.old"),
     ("Remove a deleted file for good", "ozone undelete /vol/data/secret.txt --purge"),
     ("Keep a copy in another cluster", "ozone mirror run /vol/data o3://standby:9862/vol/data --every 1m"),
-    ("Keep a week of rounds in an S3 store", "ozone mirror run /vol/data s3://backup/data --every 10m --keep-for 7d"),
+    ("Keep a month of rounds in an S3 store", "ozone mirror run /vol/data s3://backup/data --every 10m --keep-for 30d"),
     ("Bring a bucket back from an S3 store", "ozone mirror restore s3://backup/data /vol/recovered"),
     ("Run one pass of a move from an S3 store", "ozone mirror import s3://lake /s3v/lake --interim"),
     ("Show the lag of a mirror", "ozone mirror status s3://backup/data"),

@@ -159,7 +159,7 @@ fn an_object_store_keeps_its_equal_objects() {
 fn an_archive_keeps_its_equal_chunks() {
     let (site, source, _) = start();
     fill(&source);
-    mirror(&site, ARCHIVE);
+    mirror(&site, &format!("{ARCHIVE} --keep-for 0s"));
     lose_snapshots(&site.0, &source);
     script(
         &source,

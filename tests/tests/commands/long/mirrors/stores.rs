@@ -189,7 +189,7 @@ fn garbage_is_bounded_while_the_rest_of_its_packs_survives() {
     );
     write(&site.source, "dense", 9, MIB);
     for round in 1..=6 {
-        site.send();
+        mirror(&site, &format!("{RUN} --keep-for 0s"));
         let stored: usize = site
             .listed("Size")
             .iter()
@@ -216,7 +216,8 @@ fn kept_rounds_outlast_an_attack_and_collections_until_they_expire() {
     let good = capture(&site.source);
     assert_refused(&site, &format!("{RUN} --keep-for 7"), "not a duration");
     assert_refused(&site, "run vol/source vol/near --keep-for 7d", "schedule");
-    let first = mirror(&site, &format!("{RUN} --keep-for 7d"));
+    // A new mirror keeps its rounds without an option.
+    let first = mirror(&site, RUN);
     let part = site.source.with_file_name("resumed").join("large");
     interrupt(&site, "restore s3://backup/m vol/resumed", &part);
 
