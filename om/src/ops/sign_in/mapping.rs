@@ -33,6 +33,19 @@ fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
     }
 }
 
+/// Whether the token says that it has the claim, but has left it out (OpenID Connect Core 5.6.2). Entra ID does so with
+/// the groups of a member of over 200, and in some flows sends only `hasgroups`.
+fn is_withheld(claims: &Value, name: &str) -> bool {
+    let top = match name.strip_prefix('/') {
+        Some(pointer) => pointer.split('/').next().unwrap_or(pointer),
+        None => name,
+    };
+    let is_announced = claims["_claim_names"].get(top).is_some()
+        || claims.pointer(&format!("/_claim_names/{top}")).is_some()
+        || (top == "groups" && (claims["hasgroups"] == true || claims["hasgroups"] == "true"));
+    is_announced && claim(claims, name).is_none()
+}
+
 /// `*` matches any text.
 fn matches(pattern: &str, text: &str) -> bool {
     let Some((first, rest)) = pattern.split_once('*') else {
@@ -102,6 +115,14 @@ pub(super) fn map(
     rules: &[Rule],
     role: &str,
 ) -> Result<Mapped, String> {
+    // Without the claim, the token would escape the Deny of a group that it belongs to.
+    let mut tested = rules.iter().flat_map(|it| &it.conditions);
+    if let Some(ClaimCondition { claim, .. }) = tested.find(|it| is_withheld(claims, &it.claim)) {
+        return Err(format!(
+            "it leaves out its claim {claim}, which a rule tests. An issuer does that if the claim is too long: \
+             let it send only the groups that are assigned to this application"
+        ));
+    }
     let met = |kind| {
         let is_met = move |rule: &&Rule| {
             rule.kind() == kind && rule.conditions.iter().all(|it| meets(claims, it))
@@ -177,6 +198,34 @@ mod tests {
             ("a*b*c*d", "a-c-b-d", false),
         ] {
             assert_eq!(matches(pattern, text), expected, "{pattern} {text}");
+        }
+    }
+
+    #[test]
+    fn a_token_that_leaves_out_a_tested_claim_is_refused() {
+        let rule = |claim: &str| Rule {
+            kind: RuleKind::Group.into(),
+            conditions: vec![ClaimCondition {
+                claim: claim.into(),
+                pattern: "contractors".into(),
+            }],
+            ..Rule::default()
+        };
+        let pointer = json!({"sub": "ann", "_claim_names": {"groups": "src1"}});
+        for (claims, tested, is_refused) in [
+            (&pointer, "groups", true),
+            (&pointer, "/groups", true),
+            (&pointer, "roles", false),
+            (&json!({"sub": "ann", "hasgroups": true}), "groups", true),
+            (&json!({"sub": "ann"}), "groups", false),
+        ] {
+            let mapped = map(claims, ("corp", "sub"), &[rule(tested)], "");
+            let reason = mapped.err().unwrap_or_default();
+            assert_eq!(
+                reason.contains("leaves out"),
+                is_refused,
+                "{claims} {tested}"
+            );
         }
     }
 
