@@ -109,7 +109,14 @@ pub(super) async fn mkdirs(call: Call) -> Result<Reply> {
     Ok(reply::boolean(true))
 }
 
-/// With options, this is the rename of Hadoop's `FileContext`, which reports each failure as an exception.
+/// Whether the client is Hadoop's, whose `FileSystem.rename` must return `false` for a failure. Java names itself in each request.
+fn is_hadoop(call: &Call) -> bool {
+    let agent = call.head.headers.get(http::header::USER_AGENT);
+    agent.is_some_and(|it| it.to_str().is_ok_and(|it| it.contains("Java/")))
+}
+
+/// With options, this is the rename of Hadoop's `FileContext`, which reports each failure as an exception. Without them,
+/// HDFS answers a failure with the status 200 and `false`. fsspec and opendal read only the status, so only Hadoop gets that.
 pub(super) async fn rename(call: Call) -> Result<Reply> {
     let (from, to) = (
         &call.path,
@@ -139,9 +146,7 @@ pub(super) async fn rename(call: Call) -> Result<Reply> {
             | OfsError::Exists
             | OfsError::NotADirectory
             | OfsError::Refused(_)),
-        ) => {
-            let (from, to) = (from.to_string(), to.to_string());
-            tracing::warn!(from, to, %reason, "a rename had no effect: fsspec and opendal do not notice that");
+        ) if is_hadoop(&call) => {
             metrics::counter!(metric::HTTPFS_FALSE_RENAMES).increment(1);
             let mut reply = reply::boolean(false);
             reply.extensions_mut().insert(NoEffect(reason.to_string()));

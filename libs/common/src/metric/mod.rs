@@ -279,7 +279,7 @@ table! {
     HTTPFS_REQUESTS = Counter("httpfs_requests_total", "requests", [op, status]):
         "WebHDFS requests, by operation and HTTP status.";
     HTTPFS_FALSE_RENAMES = Counter("httpfs_false_renames_total", "renames", []):
-        "Renames that had no effect and were answered with `false`. Some clients take that for a success.";
+        "Failed renames of Hadoop's client, which were answered with `false`.";
     S3_REQUEST_SECONDS = Histogram("s3_request_seconds", "seconds", [op]):
         "Latency of S3 requests, until the response headers are ready.";
     S3_REQUESTS = Counter("s3_requests_total", "requests", [op, status]):

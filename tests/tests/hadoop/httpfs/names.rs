@@ -14,13 +14,22 @@ pub(super) fn a_failed_rename_is_false_and_counted_or_an_exception(
     web.write("/vol/move/b", b"b");
     let rename =
         |from: &str, to: &str| format!("PUT /vol/move/{from}?op=RENAME&destination=/vol/move/{to}");
+    let hadoop = WebHdfs {
+        headers: format!("{}User-Agent: Java/25\r\n", web.headers),
+        ..web.clone()
+    };
     for (from, to, exception) in [
         ("dir/a", "b", "FileAlreadyExists"),
         ("no", "c", "FileNotFound"),
         ("b", "no/c", "FileNotFound"),
         ("dir", "dir/in", "IO"),
     ] {
-        assert_eq!(web.ok(&rename(from, to))["boolean"], false, "{from} {to}");
+        assert_eq!(
+            hadoop.ok(&rename(from, to))["boolean"],
+            false,
+            "{from} {to}"
+        );
+        web.throws(&rename(from, to), exception);
         web.throws(&(rename(from, to) + "&renameoptions=NONE"), exception);
     }
     assert_eq!(web.ok(&rename("b", "b"))["boolean"], true);
