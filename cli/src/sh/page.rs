@@ -11,17 +11,16 @@ pub(crate) const PAGE_SIZE: u64 = 1000;
 /// Which part of a listing to print.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct ListOptions {
-    /// Maximum number of entries to print
+    /// Maximum number of entries to print (default: all)
     #[arg(
         short,
         long,
         value_name = "N",
-        default_value_t = 100,
         allow_negative_numbers = true,
         value_parser = WithUsage(clap::value_parser!(i64))
     )]
-    length: i64,
-    /// Print all entries
+    length: Option<i64>,
+    /// Print all entries, which is the default
     #[arg(short, long, conflicts_with = "length")]
     pub(crate) all: bool,
     /// Start the listing after this entry
@@ -45,12 +44,12 @@ pub(crate) struct ListOptions {
 }
 
 impl ListOptions {
-    /// Returns the maximum number of entries to print. Fails unless the length is positive or `--all` is set.
+    /// Returns the maximum number of entries to print. Apache Ozone stops after 100 by default, so that scripts miss the rest.
     pub(crate) fn limit(&self) -> Result<u64> {
-        if self.all {
+        let Some(length) = self.length.filter(|_| !self.all) else {
             return Ok(u64::MAX);
-        }
-        match u64::try_from(self.length) {
+        };
+        match u64::try_from(length) {
             Ok(length) if length > 0 => Ok(length),
             _ => Err(CliError::Argument(
                 "List length should be a positive number".to_owned(),
@@ -113,7 +112,7 @@ mod tests {
 
     fn options(length: i64, all: bool) -> ListOptions {
         ListOptions {
-            length,
+            length: Some(length),
             all,
             start: "a".to_owned(),
             prefix: "p".to_owned(),

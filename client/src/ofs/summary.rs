@@ -10,6 +10,8 @@ use super::{Ofs, key_name};
 
 /// Bytes read at a time for a checksum.
 const READ_SIZE: usize = 4 << 20;
+const BEING_RECOUNTED: &str =
+    "The size of an object-store bucket is unknown until the OM has recounted it: try again later";
 
 /// Totals of a tree, including its root.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -69,10 +71,12 @@ impl ContentSummary {
 impl Ofs {
     /// Computes the totals of the tree at `path`. Directories are read page by page.
     pub async fn content_summary(&self, path: &OfsPath) -> Result<ContentSummary> {
-        let top = self.status(path).await?;
         let mut sum = ContentSummary::default();
-        sum.add(&top);
-        if !top.is_directory() {
+        match self.status(path).await {
+            Err(OfsError::Layout { .. }) if path.level() == Level::Bucket => sum.directories += 1,
+            top => sum.add(&top?),
+        }
+        if sum.directories == 0 {
             return Ok(sum);
         }
         let mut todo = vec![path.clone()];
@@ -82,7 +86,11 @@ impl Ofs {
                 // The directory was removed after it was listed, or is a dangling link.
                 Err(OfsError::NotFound) => continue,
                 // An object-store bucket has no directories to traverse.
-                Err(OfsError::Layout { .. }) if dir != *path => continue,
+                Err(OfsError::Layout { .. }) if dir.level() == Level::Bucket => {
+                    let (content, _) = self.counters(&dir).await?;
+                    sum.merge(content.ok_or(OfsError::Refused(BEING_RECOUNTED))?);
+                    continue;
+                }
                 Err(error) => return Err(error),
             };
             loop {
@@ -121,7 +129,7 @@ impl Ofs {
                     }
                     match self.counted_usage(&child).await {
                         Ok((bucket, _)) => sum.merge(bucket),
-                        Err(OfsError::NotFound | OfsError::Layout { .. }) => sum.directories += 1,
+                        Err(OfsError::NotFound) => sum.directories += 1,
                         Err(error) => return Err(error),
                     }
                 }
@@ -137,6 +145,16 @@ impl Ofs {
     }
 
     async fn counted_usage(&self, dir: &OfsPath) -> Result<(ContentSummary, Quota)> {
+        let (content, quota) = self.counters(dir).await?;
+        let Some(mut sum) = content else {
+            return Ok((self.content_summary(dir).await?, quota));
+        };
+        sum.directories += 1;
+        Ok((sum, quota))
+    }
+
+    /// Returns the OM's totals of the entries below `dir`, unless they await a recount, and its quota.
+    async fn counters(&self, dir: &OfsPath) -> Result<(Option<ContentSummary>, Quota)> {
         let found = self
             .client
             .objects()
@@ -146,17 +164,14 @@ impl Ofs {
             found.usage.unwrap_or_default(),
             found.quota.unwrap_or_default(),
         );
-        if found.recount_due {
-            return Ok((self.content_summary(dir).await?, quota));
-        }
         let count = |number: i64| u64::try_from(number).unwrap_or(0);
         let sum = ContentSummary {
-            directories: count(usage.directories) + 1,
+            directories: count(usage.directories),
             files: count(usage.names - usage.directories),
             length: count(usage.size),
             consumed: count(usage.space),
         };
-        Ok((sum, quota))
+        Ok(((!found.recount_due).then_some(sum), quota))
     }
 
     /// Reads a file and returns the checksum of its content.

@@ -215,3 +215,15 @@ fn scripts_get_one_json_array_and_may_use_ozones_short_forms() {
             .contains("recursively.\nThere is")
     );
 }
+
+#[test]
+fn a_listing_without_a_length_is_complete() {
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    let bucket = cluster.bucket(&vol, "bucket");
+    (0..120).for_each(|n| drop(File::create(bucket.join(n.to_string())).unwrap()));
+    for (option, count) in [("", 120), (" --all", 120), (" --length 7", 7)] {
+        let keys = json(&cluster, &format!("key list {vol}/bucket{option}"));
+        assert_eq!(keys.as_array().unwrap().len(), count, "{option}");
+    }
+}

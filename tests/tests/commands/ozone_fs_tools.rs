@@ -424,3 +424,21 @@ fn the_root_lists_all_volumes_and_any_level_is_listed_recursively() {
         "/own/bucket/file\n"
     );
 }
+
+#[test]
+fn the_totals_of_a_volume_include_its_object_stores() {
+    let cluster = Cluster::shared();
+    let vol = cluster.volume();
+    cluster.sh(&format!("volume create {vol}"));
+    cluster.sh(&format!("bucket create --layout obs {vol}/store"));
+    let file = cluster.mountpoint().join(&vol).join("store/object");
+    ozone_tests::content::write_durably(&file, &bytes(1, 1000)).unwrap();
+    let (volume, store) = (format!("/{vol}"), format!("/{vol}/store"));
+    let words = |command: &[&str]| {
+        let printed = ok(&cluster, command);
+        Vec::from_iter(printed.split_whitespace().map(str::to_owned))
+    };
+    assert_eq!(words(&["-du", &volume]), ["1000", "3000", &store]);
+    assert_eq!(words(&["-du", "-s", &volume]), ["1000", "3000", &volume]);
+    assert_eq!(words(&["-count", &volume]), ["2", "1", "1000", &volume]);
+}
