@@ -11,10 +11,10 @@ use hyper::body::{Body as _, Incoming};
 use ozone_client::{Client, Ofs};
 use ozone_common::audit::{AuditLog, Event, shortened};
 use ozone_common::config::Config;
+use ozone_common::config::public::has_web_tls;
 use ozone_common::gateway::{
     Listener, Memory, NoResponse, RequestBody, ResponsePending, Server, StartError, Ticket,
 };
-use ozone_common::http::TLS_KEY;
 use ozone_common::net::Net;
 use ozone_common::{metric, request, telemetry};
 use percent_encoding::percent_decode_str;
@@ -64,7 +64,7 @@ pub fn start<'a>(
             authenticator: authenticator.map_err(StartError::new)??,
             memory: Memory::new(config.get_size("ozone.httpfs.memory")?),
             health,
-            has_tls: config.get_bool(TLS_KEY)?,
+            has_tls: has_web_tls(config)?,
             is_read_only: !config
                 .get_str("httpfs.access.mode")?
                 .eq_ignore_ascii_case("read-write"),

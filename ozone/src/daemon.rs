@@ -1,6 +1,6 @@
 //! Standalone servers: `ozone scm`, `ozone om`, `ozone datanode` and the gateways.
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context, Result, anyhow};
 use clap::Args;
 use ozone_client::{Client, ClientConfig};
 use ozone_common::clock::SystemClock;
@@ -9,13 +9,15 @@ use ozone_common::config::{Config, scm_addresses};
 use ozone_common::disk::RealDisk;
 use ozone_common::gateway::Server;
 use ozone_common::http::with_public_address;
-use ozone_common::net::TcpNet;
+use ozone_common::net::{Net, TcpNet};
 use ozone_common::rng::OsRng;
 use ozone_common::waiting::Wait;
 use ozone_datanode::{DatanodeOptions, DatanodeServer};
 use ozone_om::{OmError, OmOptions, OmServer};
+use ozone_rpc::own_user::OwnUserNet;
 use ozone_scm::{ScmOptions, ScmServer};
 use ozone_security::https::web_net;
+use ozone_security::settings::tls_enabled;
 use std::sync::Arc;
 
 use crate::host::Service;
@@ -74,6 +76,16 @@ pub(crate) struct OmArgs {
     dry_run: bool,
 }
 
+/// Returns the network for all listeners but that of S3. Without TLS they do not authenticate callers, so they refuse other users.
+pub(crate) async fn network(config: &Config, allows_other_users: bool) -> Result<Arc<dyn Net>> {
+    if allows_other_users || tls_enabled(config)? || config.get_bool(OTHER_USERS_KEY)? {
+        return Ok(TcpNet::shared());
+    }
+    OwnUserNet::shared().await.with_context(|| {
+        format!("the kernel does not name the users of connections: run `modprobe tcp_diag`, or set {OTHER_USERS_KEY}=true")
+    })
+}
+
 /// Returns OM options with the real clock, network and disk.
 pub(crate) fn om_options(config: Config) -> OmOptions {
     OmOptions {
@@ -87,6 +99,7 @@ pub(crate) fn om_options(config: Config) -> OmOptions {
 
 const FORCED_INIT_PLAN: &str = "Would format an empty namespace, unless this OM has one. If the datanodes hold data, it would begin \
     an epoch: clients lose their open files, and all blocks stay until `ozone admin fsck --accept-losses`.";
+const OTHER_USERS_KEY: &str = "ozone.security.allow.other.users";
 /// The configuration key with the SCM address that the OM uses.
 const SCM_KEY: &str = "ozone.scm.block.client.address";
 
@@ -107,7 +120,10 @@ pub(crate) async fn scm(args: ScmArgs, config: Config) -> Result<()> {
     }
     let own = config.clone();
     let files = move || ozone_scm::survivor(&own, &RealDisk, None);
-    let options = ScmOptions::new(config);
+    let options = ScmOptions {
+        net: network(&config, false).await?,
+        ..ScmOptions::new(config)
+    };
     if let Some(data_dir) = args.rebuild {
         return crate::rebuild::scm(options, data_dir, args.dry_run).await;
     }
@@ -159,7 +175,10 @@ pub(crate) async fn om(args: OmArgs, config: Config) -> Result<()> {
     if args.dry_run {
         return output::line(FORCED_INIT_PLAN);
     }
-    let options = om_options(config);
+    let options = OmOptions {
+        net: network(&config, false).await?,
+        ..om_options(config)
+    };
     if args.init {
         let cluster = init_om(&options, args.force).await?;
         return output::line(format_args!(
@@ -213,7 +232,11 @@ pub(crate) fn datanode_options(config: Config) -> DatanodeOptions {
 
 /// `ozone datanode`.
 pub(crate) async fn datanode(config: Config) -> Result<()> {
-    let server = DatanodeServer::start(datanode_options(config)).await?;
+    let options = DatanodeOptions {
+        net: network(&config, false).await?,
+        ..datanode_options(config)
+    };
+    let server = DatanodeServer::start(options).await?;
     let registered = server.wait_registered();
     tokio::select! {
         registered = registered => registered?,
@@ -241,7 +264,7 @@ pub(crate) async fn s3g(config: Config) -> Result<()> {
 /// `ozone httpfs`.
 pub(crate) async fn httpfs(config: Config) -> Result<()> {
     let client = Client::connect(ClientConfig::for_service(&config)?).await?;
-    let net = web_net(&config, TcpNet::shared()).await?;
+    let net = web_net(&config, network(&config, false).await?).await?;
     let server = ozone_httpfs::start(&config, &*net, client.clone()).await?;
     run_gateway("HttpFS", server, client).await
 }
@@ -257,7 +280,7 @@ async fn run_gateway(name: &str, server: Server, client: Client) -> Result<()> {
 /// `ozone recon`.
 pub(crate) async fn recon(config: Config) -> Result<()> {
     let mut signals = signals::StopSignals::watch()?;
-    let net = with_public_address(&config, Endpoint::Console, TcpNet::shared())?;
+    let net = with_public_address(&config, Endpoint::Console, network(&config, false).await?)?;
     let server = ozone_recon::ReconServer::start(config, net).await?;
     tracing::info!(address = %server.address(), "Recon is listening");
     signals.recv().await;

@@ -10,7 +10,8 @@ use ozone_common::admission::Admission;
 use ozone_common::audit::AuditLog;
 use ozone_common::config::Config;
 use ozone_common::config::public::Endpoint;
-use ozone_common::http::{Health, HttpServer, Monitoring, TLS_KEY, health_check};
+use ozone_common::config::public::has_web_tls;
+use ozone_common::http::{Health, HttpServer, Monitoring, health_check};
 use ozone_common::net::Net;
 use ozone_common::supervisor;
 use ozone_security::https::web_net;
@@ -111,7 +112,7 @@ impl ReconServer {
             let app = App {
                 recon: recon.clone(),
                 secure,
-                has_tls: config.get_bool(TLS_KEY)?,
+                has_tls: has_web_tls(&config)?,
                 public_url: Endpoint::Console.url(&config)?,
                 proxies: Proxies::from_config(&config)?,
                 keys: keys.clone(),

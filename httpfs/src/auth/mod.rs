@@ -15,6 +15,7 @@ use ozone_client::proto::RequestFacts;
 use ozone_client::{Claims, Client};
 use ozone_common::caller::{Caller, LookupError};
 use ozone_common::config::Config;
+use ozone_common::config::public::has_web_tls;
 use ozone_common::gateway::StartError;
 use ozone_common::http::TLS_KEY;
 
@@ -71,7 +72,7 @@ impl Authenticator {
         own_names.extend([host, "localhost".to_owned()]);
         Ok(Self {
             is_secure,
-            has_tls: config.get_bool(TLS_KEY)?,
+            has_tls: has_web_tls(config)?,
             simple_networks: Networks::simple(config)?,
             own_names,
             kerberos: kerberos.transpose().map_err(StartError::new)?,
@@ -245,7 +246,7 @@ fn check_enforced(config: &Config, is_secure: bool, has_keytab: bool) -> Result<
         format!("{KEYTAB_KEY} protects nothing without ozone.security.enabled=true")
     } else if !has_keytab && differs("httpfs.authentication.type", "simple") {
         format!("httpfs.authentication.type has no effect: set {KEYTAB_KEY}")
-    } else if differs("httpfs.ssl.enabled", "false") && !config.get_bool(TLS_KEY)? {
+    } else if differs("httpfs.ssl.enabled", "false") && !has_web_tls(config)? {
         format!("httpfs.ssl.enabled has no effect: set {TLS_KEY}")
     } else {
         return Ok(());

@@ -12,7 +12,7 @@ use tonic::Status;
 const TLS_REQUIRED: &str =
     "this server speaks TLS only: set ozone.security.enabled=true on this side as well";
 /// The message for another user of the host.
-pub(crate) const OWN_USER_ONLY: &str = "this cluster admits only root and the user that has started it: use its mount or S3, or run `ozone up` with --allow-other-users";
+pub(crate) const OWN_USER_ONLY: &str = "this cluster admits only root and the user that has started it: use its mount or S3, or start the servers with ozone.security.allow.other.users=true, or `ozone up` with --allow-other-users";
 /// The HTTP/2 error code sent with these messages.
 const INADEQUATE_SECURITY: u32 = 0xc;
 

@@ -3,8 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 
 use http::HeaderMap;
+use ozone_common::config::public::has_web_tls;
 use ozone_common::config::{Config, ConfigError};
-use ozone_common::http::TLS_KEY;
 
 use crate::networks::Networks;
 
@@ -45,7 +45,7 @@ impl Proxies {
     pub fn from_config(config: &Config) -> Result<Self, ConfigError> {
         Ok(Self {
             trusted: Networks::from_config(config, "ozone.s3g.trusted.proxies")?,
-            has_tls: config.get_bool(TLS_KEY)?,
+            has_tls: has_web_tls(config)?,
         })
     }
 

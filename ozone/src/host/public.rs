@@ -9,6 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use ozone_common::config::HostPort;
 use ozone_common::config::cluster::Values;
+use ozone_common::config::public::has_web_tls;
 use ozone_common::config::public::{Endpoint, includes};
 use ozone_common::http::TLS_KEY;
 use ozone_security::credentials::Credentials;
@@ -149,7 +150,7 @@ impl PublicArgs {
                 "the certificate needs a public name: add --public-name on a manager"
             );
             ensure!(
-                host.config.get_bool(TLS_KEY)?,
+                has_web_tls(&host.config)?,
                 "the certificate needs HTTPS: set {TLS_KEY}"
             );
         }
@@ -325,7 +326,7 @@ fn parse_listener(line: &str) -> Option<SocketAddr> {
 /// Returns a line for each endpoint of `host`.
 pub(super) fn describe(host: &Host) -> Result<Vec<String>> {
     let (config, mut lines) = (&host.config, Vec::new());
-    let scheme = if config.get_bool(TLS_KEY)? {
+    let scheme = if has_web_tls(config)? {
         "https"
     } else {
         "http"

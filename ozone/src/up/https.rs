@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::Result;
 use ozone_client::ClientConfig;
 use ozone_common::config::Config;
-use ozone_common::http::TLS_KEY;
+use ozone_common::config::public::{has_web_tls, web_listeners};
 use ozone_scm::{CertificateFor, ScmOptions};
 use ozone_security::https::CERTIFICATE_FILE;
 use ozone_security::settings::{CLIENT_FILE, host_names, tls_enabled};
@@ -23,14 +23,10 @@ pub(super) async fn certify(
     scm: &ScmOptions,
     config: &mut Config,
 ) -> Result<Option<Renewal>> {
-    if !config.get_bool(TLS_KEY)? || !tls_enabled(config)? || config.is_set(CERTIFICATE_FILE) {
+    if !has_web_tls(config)? || !tls_enabled(config)? || config.is_set(CERTIFICATE_FILE) {
         return Ok(None);
     }
-    let listeners = [
-        config.get_address("ozone.s3g.http-address")?,
-        config.get_address("ozone.httpfs.http-address")?,
-        config.get_address("ozone.recon.http-address")?,
-    ];
+    let listeners = web_listeners(config)?;
     let mut hosts = blocking(move || host_names(&listeners)).await?;
     hosts.push("localhost".to_owned());
     let file = dir.join("https.pem");

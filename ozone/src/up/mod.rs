@@ -144,7 +144,7 @@ pub(crate) async fn run(args: UpArgs, config: Config) -> Result<()> {
     }
     let config = shared_config(&args, &config, &plan)?;
     let mount_target = check_mount(&args).await?;
-    let net = start::network(&config, args.allow_other_users).await?;
+    let net = crate::daemon::network(&config, args.allow_other_users).await?;
     let mut cluster = start::start(
         &plan.dir,
         &config,

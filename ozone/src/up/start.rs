@@ -17,7 +17,6 @@ use ozone_datanode::DatanodeServer;
 use ozone_om::OmServer;
 use ozone_om::store::storage_dirs::StorageDirs;
 use ozone_recon::ReconServer;
-use ozone_rpc::own_user::OwnUserNet;
 use ozone_scm::{CertificateFor, ScmOptions, ScmServer};
 use ozone_security::https::web_net;
 use ozone_security::settings::{CLIENT_FILE, JOIN_FILE, tls_enabled};
@@ -28,14 +27,6 @@ use crate::daemon::{blocking, datanode_options, om_options};
 
 /// Validity period of the join certificate.
 const JOIN_LIFETIME: Duration = Duration::from_secs(3600);
-
-/// Returns the network for all listeners but that of S3. Without TLS they do not authenticate callers, so they refuse other users.
-pub(super) async fn network(config: &Config, allows_other_users: bool) -> Result<Arc<dyn Net>> {
-    if allows_other_users || tls_enabled(config)? {
-        return Ok(TcpNet::shared());
-    }
-    OwnUserNet::shared().await.context("the kernel does not name the users of connections: run `modprobe tcp_diag`, or use --allow-other-users")
-}
 
 /// Creates or closes the directory of a server, whose logs and tables hold names, keys and the content of small files.
 async fn make_private(dir: PathBuf) -> Result<()> {

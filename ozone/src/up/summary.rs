@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ozone_common::config::Config;
+use ozone_common::config::public::has_web_tls;
 use ozone_common::disk::{Disk, RealDisk};
-use ozone_common::http::TLS_KEY;
 use ozone_model::Redundancy;
 use ozone_om::request::disk_space::RESERVE;
 use ozone_security::settings::CLIENT_FILE;
@@ -68,7 +68,7 @@ fn servers(cluster: &Cluster) -> Vec<String> {
         let at = datanode.addresses();
         lines.push(line(&format!("datanode {}", n + 1), &at.client, &at.http));
     }
-    let scheme = match cluster.config.get_bool(TLS_KEY) {
+    let scheme = match has_web_tls(&cluster.config) {
         Ok(true) => "https",
         _ => "http",
     };

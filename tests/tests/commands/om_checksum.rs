@@ -14,6 +14,7 @@ const CHECKSUM: [&str; 3] = ["admin", "om", "checksum"];
 /// Starts a cluster without a mount or a gateway, so that only the test's commands enter the OM's log.
 fn idle_cluster() -> Daemons {
     let mut cluster = Daemons::new(DaemonOptions::single_replica());
+    cluster.set("ozone.security.allow.other.users", "true");
     cluster.start_servers();
     // The OM would otherwise record its administrators some seconds later.
     cluster.succeed(&["user", "sync"]);

@@ -105,6 +105,8 @@ impl<'a> Ozone<'a> {
         let mut properties = BTreeMap::new();
         let mut set = |key: &str, value: &str| properties.insert(key.to_owned(), value.to_owned());
         set("ozone.security.enabled", "true");
+        // The peers serve S3 without TLS too.
+        set("ozone.web.tls.enabled", "false");
         set(
             "ozone.security.join.certificate.file",
             &format!("{shared}/join.pem"),

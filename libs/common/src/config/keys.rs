@@ -282,6 +282,7 @@ pub const KEYS: &[KeySpec] = &[
 
     // Security.
     KeySpec::new("ozone.security.enabled", "false", Kind::Bool, "Whether servers authenticate each other (mTLS)."),
+    KeySpec::new("ozone.security.allow.other.users", "false", Kind::Bool, "With security off: whether all users of this host may use the servers, HttpFS and the console, and not only root and the user that runs them. Each can then act as root."),
     KeySpec::new("hdds.grpc.tls.enabled", "true", Kind::Bool, "Whether connections are encrypted while security is on."),
     KeySpec::new("hdds.block.token.expiry.time", "1d", Kind::Duration, "How long a block token is valid.").above_zero(),
     KeySpec::new("hdds.secret.key.rotate.duration", "1d", Kind::Duration, "Age at which the signing key is replaced.").above_zero(),
@@ -350,7 +351,7 @@ pub const KEYS: &[KeySpec] = &[
     // HTTPS.
     KeySpec::new("ozone.web.public.s3.name", "", Kind::Text, "NAME[:PORT] under which users reach S3. See `ozone host publish`."),
     KeySpec::new("ozone.web.public.console.name", "", Kind::Text, "Likewise for the console. Default: the name of S3, and port 9888."),
-    KeySpec::new("ozone.web.tls.enabled", "false", Kind::Bool, "Whether the S3 gateway, HttpFS and the console serve only HTTPS, at their usual addresses."),
+    KeySpec::new("ozone.web.tls.enabled", "false", Kind::Bool, "Whether the S3 gateway, HttpFS and the console serve only HTTPS, at their usual addresses. Unless it is set, they do if security is on and one of them listens beyond loopback."),
     KeySpec::new("ozone.web.tls.certificate.file", "", Kind::Text, "Their certificate chain as PEM, reloaded on change. Default: the certificate that the process has from the cluster's CA."),
     KeySpec::new("ozone.web.tls.key.file", "", Kind::Text, "The private key of that chain as PEM, if it is in another file."),
 

@@ -78,7 +78,7 @@ impl Endpoint {
 
     /// Returns the URL of its public name, without a path. Port 443 means HTTPS, also if only a proxy speaks it.
     pub fn url(self, config: &Config) -> Result<Option<String>, ConfigError> {
-        let has_tls = config.get_bool("ozone.web.tls.enabled")?;
+        let has_tls = has_web_tls(config)?;
         Ok(self
             .name(config)?
             .map(|name| match name.to_string().strip_suffix(":443") {
@@ -87,6 +87,35 @@ impl Endpoint {
                 None => format!("http://{name}"),
             }))
     }
+}
+
+/// Returns the usual addresses of the S3 gateway, HttpFS and the console.
+pub fn web_listeners(config: &Config) -> Result<[HostPort; 3], ConfigError> {
+    Ok([
+        config.get_address("ozone.s3g.http-address")?,
+        config.get_address("ozone.httpfs.http-address")?,
+        config.get_address("ozone.recon.http-address")?,
+    ])
+}
+
+/// Whether those three serve HTTPS. Their requests carry secrets and data, so a secure cluster sends plain HTTP over a
+/// network only if the operator has asked for that.
+pub fn has_web_tls(config: &Config) -> Result<bool, ConfigError> {
+    const KEY: &str = "ozone.web.tls.enabled";
+    if config.is_set(KEY) || !config.get_bool("ozone.security.enabled")? {
+        return config.get_bool(KEY);
+    }
+    let mut hosts = Vec::from(web_listeners(config)?.map(|it| it.host));
+    for endpoint in Endpoint::ALL {
+        hosts.extend(endpoint.address(config)?.map(|it| it.ip().to_string()));
+    }
+    let is_loopback = |host: &String| {
+        host == "localhost"
+            || host
+                .parse()
+                .is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
+    };
+    Ok(!hosts.iter().all(is_loopback))
 }
 
 /// Returns the public names without their ports. Fails like [`Endpoint::name`].
@@ -151,6 +180,24 @@ mod tests {
         for name in "https://a.b *.a.b a..b -a.b ä.b a.b:0 :443 0.0.0.0 10.0.0.256".split(' ') {
             let config = Config::from_pairs([(Console.name_key(), name)]).unwrap();
             assert!(hosts(&config).is_err(), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_secure_cluster_has_https_beyond_loopback_unless_that_is_turned_off() {
+        let secure = Config::from_pairs([("ozone.security.enabled", "true")]).unwrap();
+        assert!(!has_web_tls(&secure).unwrap());
+        for (key, address, expected) in [
+            ("ozone.s3g.http-address", "0.0.0.0:9878", true),
+            ("ozone.httpfs.http-address", "gateway.example.com", true),
+            ("ozone.recon.http-address", "192.0.2.1:9888", true),
+            ("ozone.s3g.http-address", "localhost:9878", false),
+            ("ozone.recon.http-address", "[::1]:9888", false),
+        ] {
+            let config = secure.with([(key, address)]).unwrap();
+            assert_eq!(has_web_tls(&config).unwrap(), expected, "{key}={address}");
+            let plain = config.with([("ozone.web.tls.enabled", "false")]).unwrap();
+            assert!(!has_web_tls(&plain).unwrap());
         }
     }
 }

@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ozone_common::config::public::has_web_tls;
 use ozone_common::config::{Config, ConfigError};
 use ozone_common::http::TLS_KEY;
 use ozone_common::net::{BoxStream, Net, NetListener};
@@ -38,7 +39,7 @@ pub enum HttpsError {
     #[error("{0} has no effect without {1}")]
     Incomplete(&'static str, &'static str),
     #[error(
-        "{TLS_KEY} needs a certificate: set {CERTIFICATE_FILE}, or {CLIENT_FILE} for one of the cluster's CA"
+        "HTTPS needs a certificate: set {CERTIFICATE_FILE}, or {CLIENT_FILE} for one of the cluster's CA. For plain HTTP, set {TLS_KEY}=false"
     )]
     NoCertificate,
     #[error("cannot serve HTTPS: {0}: see {CERTIFICATE_FILE} in docs/operations/https.md")]
@@ -52,7 +53,7 @@ pub fn certificate_file(config: &Config) -> Option<PathBuf> {
 
 fn files(config: &Config) -> Result<Option<Files>, HttpsError> {
     let (chain, key) = (file(config, CERTIFICATE_FILE), file(config, KEY_FILE));
-    let chain = match (config.get_bool(TLS_KEY)?, chain) {
+    let chain = match (has_web_tls(config)?, chain) {
         (_, None) if key.is_some() => {
             return Err(HttpsError::Incomplete(KEY_FILE, CERTIFICATE_FILE));
         }

@@ -1,12 +1,14 @@
-//! `ozone up` without security, and the other accounts of its host.
+//! A cluster without security, and the other accounts of its host.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::process::Command;
 
 use ozone_tests::cluster::copy_binary;
 use ozone_tests::s3::endpoint;
-use ozone_tests::{Cluster, ClusterOptions};
+use ozone_tests::webhdfs::HttpFs;
+use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
 
 use crate::rights::{OTHER, script_as};
 
@@ -73,4 +75,29 @@ fn only_s3_admits_another_account_unless_an_option_opens_all_ports() {
     cluster.set_args(&[REMEDY]);
     cluster.restart();
     assert_eq!(read(&cluster), "my diary");
+}
+
+#[test]
+fn separate_servers_refuse_another_account_unless_a_setting_opens_their_ports() {
+    const KEY: &str = "ozone.security.allow.other.users";
+    for is_open in [false, true] {
+        let mut cluster = Daemons::new(DaemonOptions::single_replica());
+        if is_open {
+            cluster.set(KEY, "true");
+        }
+        cluster.start_servers();
+        cluster.start_one(Daemon::Recon);
+        let httpfs = HttpFs::start(&cluster);
+        let servers = [Daemon::Scm, Daemon::Om, Daemon::Datanode(1), Daemon::Recon];
+        let addresses = servers.map(|it| format!("127.0.0.1:{}", cluster.http_port(it)));
+        for address in addresses.iter().chain([&httpfs.client.address]) {
+            let script = format!("curl -s --noproxy '*' http://{address}/health");
+            let answer = script_as(OTHER, Path::new("/"), &script).output().unwrap();
+            let text = String::from_utf8_lossy(&answer.stdout);
+            assert!(
+                !text.is_empty() && text.contains(KEY) != is_open,
+                "{address}: {text}"
+            );
+        }
+    }
 }
