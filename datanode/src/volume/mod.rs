@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use ozone_common::disk::{Disk, OpenMode, create_dir_durably};
 use ozone_common::metric;
+use ozone_common::mount_table::pool_of;
 use ozone_kv::BlockCache;
 use ozone_model::DiskClass;
 use ozone_proto::hdds::datanode::Result as Code;
@@ -151,7 +152,7 @@ fn filesystem_of(disk: &dyn Disk, dir: &Path) -> String {
     // The boot id is unique per host and shared by all OS containers on that host.
     let machine = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
     match (machine, disk.metadata(dir)) {
-        (Ok(machine), Ok(info)) => format!("{}/{:x}", machine.trim(), info.device),
+        (Ok(machine), Ok(info)) => format!("{}/{}", machine.trim(), pool_of(dir, info.device)),
         _ => String::new(),
     }
 }

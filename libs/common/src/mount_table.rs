@@ -22,6 +22,8 @@ pub struct Mounted {
     pub owner: Option<u32>,
     /// Filesystem type, such as `fuse.ozone` or `ext4`.
     pub kind: String,
+    /// The device or dataset, such as `/dev/sda1` or `tank/data`.
+    pub source: String,
     /// Whether the kernel checks permissions for a FUSE filesystem.
     pub default_permissions: bool,
     /// Whether all users may access a FUSE filesystem.
@@ -47,6 +49,27 @@ pub fn stacked_at(path: &Path) -> io::Result<Vec<Mounted>> {
     Ok(mounts)
 }
 
+/// Returns a name for the free space that `path` draws on, which is unique on this host. The subvolumes of Btrfs and the
+/// datasets of ZFS each have their own `device` in `stat`, but all report the free space of their pool. Blocks.
+pub fn pool_of(path: &Path, device: u64) -> String {
+    let pool = || {
+        let table = parse_table(&fs::read(FILE).ok()?);
+        shared_pool(&table, &path.canonicalize().ok()?)
+    };
+    pool().unwrap_or_else(|| format!("{device:x}"))
+}
+
+fn shared_pool(table: &[Mounted], path: &Path) -> Option<String> {
+    let above = table.iter().filter(|it| path.starts_with(&it.path));
+    let mount = above.max_by_key(|it| it.path.as_os_str().len())?;
+    match &*mount.kind {
+        // The table shows the device of the whole filesystem.
+        "btrfs" => Some(format!("btrfs-{}", mount.device)),
+        "zfs" => Some(format!("zfs-{}", mount.source.split('/').next()?)),
+        _ => None,
+    }
+}
+
 /// Returns the mounts in the content of [`FILE`].
 pub fn parse_table(table: &[u8]) -> Vec<Mounted> {
     table.split(|b| *b == b'\n').filter_map(parse).collect()
@@ -63,6 +86,7 @@ fn parse(line: &[u8]) -> Option<Mounted> {
         is_whole: mount.root == "/",
         default_permissions: mount.super_options.contains_key("default_permissions"),
         allow_other: mount.super_options.contains_key("allow_other"),
+        source: mount.mount_source.unwrap_or_default(),
         device: mount.majmin,
         path: unescape(&bytes(mount.mount_point.to_str()?)),
         kind: String::from_utf8_lossy(&bytes(&mount.fs_type)).into_owned(),
@@ -94,6 +118,27 @@ mod tests {
     fn a_mount_point_need_not_be_utf8() {
         let mount = parse(b"36 35 0:9 / /a\xff\xc3\xa0 rw - fuse.ozone  rw").unwrap();
         assert_eq!(mount.path.into_os_string().into_vec(), b"/a\xff\xc3\xa0");
+    }
+
+    #[test]
+    fn subvolumes_and_datasets_share_their_pool() {
+        let table = parse_table(
+            b"20 1 0:30 /root / rw - btrfs /dev/sda2 rw\n\
+              21 20 0:30 /srv /srv rw - btrfs /dev/sda2 rw\n\
+              22 21 0:41 / /srv/a rw - zfs tank/a rw\n\
+              23 21 0:42 / /srv/b rw - zfs tank/b rw\n\
+              24 21 8:17 / /srv/c rw - xfs /dev/sdb1 rw",
+        );
+        for (path, pool) in [
+            ("/home", Some("btrfs-0:30")),
+            ("/srv/ab", Some("btrfs-0:30")),
+            ("/srv/a/hdds", Some("zfs-tank")),
+            ("/srv/b", Some("zfs-tank")),
+            ("/srv/c/hdds", None),
+        ] {
+            let found = shared_pool(&table, Path::new(path));
+            assert_eq!(found.as_deref(), pool, "{path}");
+        }
     }
 
     #[test]

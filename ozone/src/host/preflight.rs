@@ -13,6 +13,8 @@ use anyhow::{Context, Result, ensure};
 use nix::sys::statvfs::statvfs;
 use nix::unistd::{AccessFlags, access};
 use ozone_common::config::HostPort;
+use ozone_common::mount_table::pool_of;
+use ozone_common::report;
 use ozone_common::units::{rounded_duration, rounded_size};
 
 use super::account::{Account, Tier};
@@ -59,7 +61,7 @@ pub(super) fn run(plan: &Plan) -> Result<()> {
     );
     let mut devices = BTreeMap::new();
     for disk in &disks {
-        if let Some(other) = devices.insert(existing(disk).metadata()?.dev(), disk) {
+        if let Some(other) = devices.insert(pool(existing(disk))?, disk) {
             ensure!(
                 !disk.starts_with(other) && !other.starts_with(disk),
                 "--disk names {} twice",
@@ -119,6 +121,11 @@ fn other_entry(dir: &Path, expected: &[&str]) -> Option<String> {
 
 pub(super) fn existing(dir: &Path) -> &Path {
     dir.ancestors().find(|it| it.exists()).unwrap_or(dir)
+}
+
+/// Returns the same name for all directories that share their free space.
+pub(super) fn pool(dir: &Path) -> std::io::Result<String> {
+    Ok(pool_of(dir, dir.metadata()?.dev()))
 }
 
 fn check_address(address: &str) -> Result<()> {

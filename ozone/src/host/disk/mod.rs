@@ -3,7 +3,6 @@
 mod content;
 mod health;
 
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -254,8 +253,8 @@ fn check_place(host: &Host, dir: &Path, health: &Health) -> Result<()> {
 
 /// Whether `dir` seems to have no disk of its own.
 fn is_shared(host: &Host, dir: &Path, health: &Health) -> Result<bool> {
-    let device = preflight::existing(dir).metadata()?.dev();
-    let shares = |other: &Path| other.metadata().is_ok_and(|it| it.dev() == device);
+    let pool = preflight::pool(preflight::existing(dir))?;
+    let shares = |other: &Path| preflight::pool(other).is_ok_and(|it| it == pool);
     let mut others = host.disks()?;
     others.retain(|it| it != dir && !health.failed.contains_key(it));
     Ok(shares(Path::new("/")) || others.iter().any(|it| shares(it)))
