@@ -44,6 +44,9 @@ export const quoted = (word: string) => (/^[\w@%+=:,./-]+$/.test(word) ? word : 
 export const shell = (parts: TemplateStringsArray, ...values: unknown[]) =>
   parts.reduce((line, part, at) => line + quoted(String(values[at - 1])) + part);
 
+/** Escapes the characters that `ozone fs` would take for a pattern. */
+export const literal = (path: string) => path.replace(/[\\*?[{}]/g, '\\$&');
+
 /** `{ objectLock: true, days: 3, mode: '' }` becomes ` --object-lock --days 3`. */
 export function flags(options: Record<string, string | number | boolean | null | undefined>) {
   const given = Object.entries(options).filter(([, value]) => value || value === 0);

@@ -9,6 +9,7 @@ export function createStore<T>(value: T) {
       value = next;
       listeners.forEach((listener) => listener(next));
     },
+    subscribe: (listener: (value: T) => void) => void listeners.add(listener),
     use() {
       const [, listener] = useState(value);
       useLayoutEffect(() => {

@@ -190,4 +190,29 @@ await runSteps({
     await tab.submit('Purge');
     await tab.see('No deleted file is kept here');
   },
+
+  async 'Cancel stops the deletion of several files'(tab) {
+    const many = inMount('archive/kept/many');
+    await mkdir(many);
+    for (const name of ['a', 'b', 'c']) await writeFile(`${many}/${name}`, name, { flush: true });
+    await tab.open('browse?path=/archive/kept/many');
+    const first = Promise.withResolvers();
+    await tab.page.route('**/actions', first.resolve, { times: 1 });
+    await tab.page.getByLabel('Select this page').check();
+    await tab.button('Delete 3 items').click();
+    await tab.page.locator('dialog [type=submit]').click();
+    const request = await first.promise;
+    await tab.button('Cancel').click();
+    await request.continue();
+    await tab.see('Cancelled. Deleted 1 of 3 items.');
+    assert.deepEqual((await readdir(many)).sort(), ['b', 'c']);
+  },
+
+  async 'a sign-out empties the queue of uploads'(tab) {
+    await choose(tab, 'b', SECOND);
+    await tab.see('This name exists already');
+    await tab.button('Sign out').click();
+    await tab.see('1 file could not be uploaded');
+    assert.equal(await tab.card('Uploads').count(), 0);
+  },
 });

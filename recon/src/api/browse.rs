@@ -8,7 +8,7 @@ use ozone_client::ofs::SNAPSHOTS;
 use ozone_client::{ClientError, Objects};
 use ozone_proto::identity::ExplainAccessRequest;
 use ozone_proto::identity::explain_access_response::Verdict;
-use ozone_proto::namespace::KeyRef;
+use ozone_proto::namespace::{KeyRef, Usage};
 use ozone_proto::om::snapshot_diff_response::JobStatusProto;
 use ozone_proto::om::{BucketInfo, BucketLayoutProto, Status, VolumeInfo};
 use ozone_proto::settings::Versioning;
@@ -302,44 +302,71 @@ async fn check_may_list(objects: &Objects, path: &str) -> std::result::Result<()
         .map(drop)
 }
 
-/// The largest entries of a directory, for its treemap. `size` includes the others, if the visitor may know that.
-pub(super) async fn sizes(call: Call) -> Result<Sizes> {
-    let path = call.text("path").to_owned();
-    let (asked, is_in_bucket) = (path.clone(), !key_name(&path).bucket.is_empty());
-    let checked = match call.visitor.reads_all() {
-        true => None,
-        false => Some(call.client().await?),
-    };
-    if let Some(client) = checked.as_ref().filter(|_| is_in_bucket) {
-        check_may_list(client.objects(), &path).await?;
-    }
+/// Returns the totals of `path`, its largest entries, and whether Recon has compared all entries for that.
+async fn largest(call: &Call, path: &str) -> Result<(Usage, Vec<Child>, bool)> {
+    let path = path.to_owned();
     let found = call.read(move |view| {
-        view.resolve(&asked)?
+        view.resolve(&path)?
             .map(|node| Ok((view.usage(&node)?, view.children(&node, true)?)))
             .transpose()
     });
-    let (mut usage, (mut tiles, is_complete)) = found.await?.unwrap_or_default();
+    let (usage, (mut tiles, is_complete)) = found.await?.unwrap_or_default();
     tiles.truncate(TILES);
-    if let Some(client) = checked {
-        let visible = |tile: Child| {
-            let (objects, below) = (
-                client.objects().clone(),
-                format!("{}/{}", path.trim_end_matches('/'), tile.name),
-            );
-            async move {
-                (tile.is_key || check_may_list(&objects, &below).await.is_ok()).then_some(tile)
-            }
-        };
-        let checks: Vec<_> = futures::stream::iter(tiles)
-            .map(visible)
-            .buffered(CONCURRENT_CHECKS)
-            .collect()
-            .await;
-        tiles = checks.into_iter().flatten().collect();
-        if !is_in_bucket {
-            usage = tiles.iter().map(|tile| tile.usage).sum();
+    Ok((usage, tiles, is_complete))
+}
+
+/// Like [`largest`], without the entries that the user of `objects` may not list, also in the totals.
+async fn largest_visible(
+    call: &Call,
+    objects: &Objects,
+    path: &str,
+) -> Result<(Usage, Vec<Child>, bool)> {
+    let (mut usage, tiles, is_complete) = largest(call, path).await?;
+    let parent = path.trim_end_matches('/');
+    let check = |tile: Child| {
+        let (objects, below) = (objects.clone(), format!("{parent}/{}", tile.name));
+        async move {
+            let is_visible = tile.is_key || check_may_list(&objects, &below).await.is_ok();
+            (tile, is_visible)
+        }
+    };
+    let checks = futures::stream::iter(tiles).map(check);
+    let checked: Vec<_> = checks.buffered(CONCURRENT_CHECKS).collect().await;
+    let mut tiles = Vec::new();
+    for (tile, is_visible) in checked {
+        match is_visible {
+            true => tiles.push(tile),
+            false => usage = usage - tile.usage,
         }
     }
+    if key_name(path).bucket.is_empty() {
+        usage = tiles.iter().map(|tile| tile.usage).sum();
+    }
+    Ok((usage, tiles, is_complete))
+}
+
+/// The largest entries of a directory, for its treemap. `size` includes the smaller ones, if the visitor may know that.
+pub(super) async fn sizes(call: Call) -> Result<Sizes> {
+    let path = call.text("path");
+    let (usage, tiles, is_complete) = if call.visitor.reads_all() {
+        largest(&call, path).await?
+    } else {
+        let client = call.client().await?;
+        let (objects, name) = (client.objects(), key_name(path));
+        if !name.bucket.is_empty() {
+            check_may_list(objects, path).await?;
+        }
+        let (mut usage, mut tiles, is_complete) = largest_visible(&call, objects, path).await?;
+        if name.volume.is_empty() {
+            // A volume that anyone may list, such as that of S3, holds the private buckets of many users.
+            for volume in &mut tiles {
+                let below = format!("/{}", volume.name);
+                volume.usage = largest_visible(&call, objects, &below).await?.0;
+            }
+            usage = tiles.iter().map(|tile| tile.usage).sum();
+        }
+        (usage, tiles, is_complete)
+    };
     let tile = |tile: &Child| Tile {
         name: tile.name.clone(),
         is_directory: !tile.is_key,

@@ -195,8 +195,15 @@ fn with_security_a_guest_sees_nothing_and_a_user_only_what_its_rights_allow() {
         );
     }
     assert_eq!(fs::read(bucket.join("open/new")).unwrap(), b"text");
-    let tiles = user.get("browse/sizes?path=/vol/bucket")["tiles"].clone();
-    assert_eq!(names(&tiles), ["open"]);
+    let sizes = user.get("browse/sizes?path=/vol/bucket");
+    assert_eq!(names(&sizes["tiles"]), ["open"]);
+    assert_eq!(sizes["size"], sizes["tiles"][0]["size"]);
+    let private = cluster.bucket("vol", "private");
+    write_durably(&private.join("file"), &[0; 1000]).unwrap();
+    fs::set_permissions(&private, fs::Permissions::from_mode(0o700)).unwrap();
+    fs::File::open(&private).unwrap().sync_all().unwrap();
+    root.until("browse/sizes?path=/", |it| it["size"].as_u64() > Some(1000));
+    assert!(user.get("browse/sizes?path=/")["size"].as_u64() < Some(1000));
     assert_eq!(names(&user.get("people")["users"]), [USER]);
     for action in [
         json!({ "action": "delete", "path": "/vol/bucket/closed/file" }),

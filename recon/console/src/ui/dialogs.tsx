@@ -33,7 +33,7 @@ type FormProps = {
   command?: (values: Values) => string;
   confirm?: string;
   danger?: boolean;
-  run?: (values: Values) => Promise<string | void>;
+  run?: (values: Values, closed: AbortSignal) => Promise<string | void>;
 };
 export type Dialog = FormProps & { title: string; wide?: boolean };
 
@@ -96,7 +96,8 @@ function Field({ label, hint, optional, rows, options, half, when: _, ...input }
 }
 
 /**
- * `run(values)` makes the change and may return a confirmation. If it fails, the form stays and shows the error.
+ * `run(values, closed)` makes the change and may return a confirmation. If it fails, the form stays and shows the error.
+ * `closed` is aborted when the user cancels or leaves the form. A change of several steps must then stop.
  * `command(values)` is the same change for a shell. A form without `run` only informs.
  */
 export function Form({ text, fields = [], command, confirm, danger, run, onClose }: FormProps & { onClose?: () => void }) {
@@ -104,12 +105,14 @@ export function Form({ text, fields = [], command, confirm, danger, run, onClose
   const shown = fields.filter(({ when }) => !when || when(entered));
   const values = Object.fromEntries(fields.map((field) => [field.name, shown.includes(field) ? entered[field.name] : '']));
   const [{ isBusy, error }, setState] = useState<{ isBusy?: boolean; error?: Error }>({});
+  const [closing] = useState(() => new AbortController());
+  useLayoutEffect(() => () => closing.abort(), []);
   const submit = async (event: Event) => {
     event.preventDefault();
     if (isBusy) return;
     setState({ isBusy: true });
     try {
-      const confirmation = await run?.(values);
+      const confirmation = await run?.(values, closing.signal);
       if (confirmation) notify(confirmation);
       onClose?.();
     } catch (failure) {

@@ -1,7 +1,7 @@
 // The dialogs of the Browse page.
 
 import { type ApiError, act } from '../../api.ts';
-import { moment, shell } from '../../format.ts';
+import { moment, literal, shell } from '../../format.ts';
 import { amend } from '../../route.ts';
 import type { Schema } from '../../types.ts';
 import { ask } from '../../ui/dialogs.tsx';
@@ -26,7 +26,9 @@ export const create = (place: Place) =>
     title: `New ${place.childKind}`,
     fields: [nameField('', place)],
     command: ({ name }) =>
-      place.isInBucket ? shell`ozone fs -mkdir ${place.child(name)}` : shell`ozone sh ${place.childKind} create ${place.child(name)}`,
+      place.isInBucket
+        ? shell`ozone fs -mkdir ${literal(place.child(name))}`
+        : shell`ozone sh ${place.childKind} create ${place.child(name)}`,
     confirm: 'Create',
     run: ({ name }) => act({ action: 'create', path: place.child(name) }).then(() => `Created ${name}.`),
   });

@@ -1,7 +1,7 @@
 // The dialogs that bring entries back from a snapshot or from the trash.
 
 import { type ApiError, act, read, refresh, usePoll } from '../../api.ts';
-import { counted, shell } from '../../format.ts';
+import { counted, literal, shell } from '../../format.ts';
 import type { Reply, Schema } from '../../types.ts';
 import { ask, show, whenSignedIn } from '../../ui/dialogs.tsx';
 import { Badge, type Column, Failure, Table } from '../../ui/parts.tsx';
@@ -101,7 +101,7 @@ export const restoreFromTrash = (place: Place, name: string) =>
     title: `Restore ${name}`,
     text: 'It moves out of the trash, and replaces nothing. If its directory is gone, a new one is made that only you can open.',
     fields: [{ name: 'to', label: `Path in ${place.bucket}`, value: place.formerKey(name) }],
-    command: ({ to }) => shell`ozone fs -mv ${place.child(name)} ${`${place.bucket}/${to}`}`,
+    command: ({ to }) => shell`ozone fs -mv ${literal(place.child(name))} ${literal(`${place.bucket}/${to}`)}`,
     confirm: 'Restore',
     run: ({ to }) => act({ action: 'restoreFromTrash', path: place.child(name), to }).then(() => `Restored ${place.bucket}/${to}.`),
   });

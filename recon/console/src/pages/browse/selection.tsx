@@ -4,7 +4,7 @@ import { useState } from 'preact/hooks';
 import { act, address } from '../../api.ts';
 import { counted, shell } from '../../format.ts';
 import type { Reply, Schema } from '../../types.ts';
-import { ask } from '../../ui/dialogs.tsx';
+import { ask, type Values } from '../../ui/dialogs.tsx';
 import { Button } from '../../ui/parts.tsx';
 import { VERSIONS_STAY } from './actions.ts';
 import type { Place } from './place.ts';
@@ -33,9 +33,10 @@ function remove(place: Place, { isObjectStore, hasVersions }: Reply<'browse'>, n
       : ['They do not go to the trash. Only a snapshot, or a bucket that keeps deleted files, can bring them back.', 'Delete for good'];
   // A second attempt repeats only the failures.
   const left = new Set(names);
-  const run = async () => {
+  const run = async (_: Values, closed: AbortSignal) => {
     let failure = '';
     for (const name of left) {
+      if (closed.aborted) return `Cancelled. Deleted ${names.length - left.size} of ${counted(names.length, 'item')}.`;
       try {
         await act({ action: hasTrash ? 'trash' : 'delete', path: place.child(name) });
         left.delete(name);

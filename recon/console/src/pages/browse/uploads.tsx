@@ -1,7 +1,7 @@
 // The queue of uploads. It outlives the page, and sends one file at a time.
 
 import { useEffect, useState } from 'preact/hooks';
-import { type ApiError, refresh, upload } from '../../api.ts';
+import { type ApiError, refresh, session, upload } from '../../api.ts';
 import { counted, sentence, size } from '../../format.ts';
 import { createStore } from '../../store.ts';
 import { whenSignedIn } from '../../ui/dialogs.tsx';
@@ -25,6 +25,20 @@ function update(job: Upload, changes: Partial<Upload>) {
   Object.assign(job, changes);
   jobs.set([...jobs.get()]);
 }
+
+function cancel(job: Upload) {
+  remove(job);
+  job.controller?.abort();
+}
+
+// The next user of this browser must neither see the names of the files, nor send them under his own name.
+let user = session.get()?.user;
+session.subscribe((visitor) => {
+  const left = visitor?.user === user ? [] : jobs.get();
+  user = visitor?.user;
+  left.forEach(cancel);
+  if (left.length) notify(`The sign-in has ended, so ${counted(left.length, 'file')} could not be uploaded.`);
+});
 
 async function run() {
   if (isRunning) return;
@@ -117,10 +131,6 @@ function Job({ job }: { job: Upload }) {
       update(job, { error: null, sent: 0, replace: job.replace || exists });
       run();
     });
-  const cancel = () => {
-    remove(job);
-    job.controller?.abort();
-  };
   return (
     <li>
       <div>
@@ -143,7 +153,7 @@ function Job({ job }: { job: Upload }) {
           {exists ? 'Replace' : 'Retry'}
         </Button>
       )}
-      <IconButton icon="close" label={`Cancel the upload of ${file.name}`} onClick={cancel} />
+      <IconButton icon="close" label={`Cancel the upload of ${file.name}`} onClick={() => cancel(job)} />
     </li>
   );
 }
