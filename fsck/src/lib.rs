@@ -20,6 +20,7 @@ use anyhow::{Error, Result, bail};
 use clap::Args;
 use futures::future::LocalBoxFuture;
 use ozone_client::Client;
+use ozone_common::report;
 use ozone_common::units::{parse_duration_with_unit, parse_size};
 use ozone_scm::AdminClient;
 
@@ -98,7 +99,7 @@ pub fn check<'a>(
             report.set_suspension(suspension.id, suspension.reason.clone());
         }
         if let Some(problem) = report.with_progress(cluster.follow_moves(false)).await? {
-            eprintln!("The restored OM may not have found all moved data yet: {problem}");
+            report!("The restored OM may not have found all moved data yet: {problem}");
         }
         // Read first, so that this check does not clear the later findings of another.
         let known = cluster.lost_files().await?;
@@ -119,7 +120,7 @@ pub fn check<'a>(
                      again, or delete those files and their snapshots"
                 );
             }
-            eprintln!("The OM has not stored this result for `ozone doctor`: {error}");
+            report!("The OM has not stored this result for `ozone doctor`: {error}");
         }
         outcome?;
         match suspension {
@@ -128,7 +129,7 @@ pub fn check<'a>(
             // SCM has not stored this suspension, so an agreement cannot end it.
             Some(suspension) if suspension.id == 0 => bail!(suspension.reason),
             Some(suspension) => losses::accept(args, &cluster, suspension.id, report).await?,
-            None => eprintln!("Deletion is not suspended: --accept-losses has changed nothing."),
+            None => report!("Deletion is not suspended: --accept-losses has changed nothing."),
         }
         Ok(())
     })

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
 use ozone_client::data::BlockError;
+use ozone_common::report;
 use ozone_proto::fsck::{Block, BlockCheck, JOURNAL_BIT};
 use ozone_proto::hdds::datanode::Result as Code;
 
@@ -52,7 +53,7 @@ pub(crate) async fn accept(
         )
     };
     if args.dry_run {
-        eprintln!("Would {steps}.");
+        report!("Would {steps}.");
         return Ok(());
     }
     // A datanode may have returned during the check. The OM then refuses to delete the blocks that it has found.
@@ -61,7 +62,7 @@ pub(crate) async fn accept(
             "deletion stays suspended, because the unreferenced blocks may hold moved data ({problem}): start all datanodes, and check again"
         );
     }
-    eprintln!("Will {steps}.");
+    report!("Will {steps}.");
     if !keeps_blocks {
         // SCM holds these deletions back until it resumes, and a further restore cancels them.
         cluster.delete(plan.unreferenced()).await?;

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use ozone_common::names::printable;
+use ozone_common::report;
 use ozone_common::units::{rounded_duration, rounded_size};
 use ozone_model::Redundancy;
 use ozone_proto::fsck::{Block, FileExtents, LostFile, RecordLostFilesRequest};
@@ -222,7 +223,7 @@ impl Report {
         (self.is_truncated, self.incomplete) = (saved.is_truncated, saved.incomplete);
         // It would lack the earlier losses.
         (self.plan, self.is_resumed) = (None, true);
-        eprintln!("Resuming after: {}", self.checked());
+        report!("Resuming after: {}", self.checked());
     }
 
     /// Runs `work`, and prints the counts to stderr whenever that is due.
@@ -232,7 +233,7 @@ impl Report {
             tokio::select! {
                 biased;
                 () = sleep_until(self.next_progress) => {
-                    eprintln!("{} ...", self.checked());
+                    report!("{} ...", self.checked());
                     self.next_progress = Instant::now() + PROGRESS_INTERVAL;
                 }
                 done = &mut work => return done,

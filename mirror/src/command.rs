@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use ozone_client::proto::{MirrorRound, MirrorState, QuotaMode};
 use ozone_client::wire::settings::Lifecycle;
+use ozone_common::report;
 use ozone_common::units::{parse_duration_with_unit, parse_size};
 use serde_json::json;
 
@@ -366,7 +367,7 @@ async fn mirror(
         let pause = match (outcome, every) {
             (Ok(_), Some(pause)) => pause,
             (Err(error), Some(pause)) if !error.is_final() => {
-                eprintln!("ozone: the round has failed, and will be resumed: {error}");
+                report!("ozone: the round has failed, and will be resumed: {error}");
                 pause.clamp(Duration::from_secs(1), RETRY_PAUSE)
             }
             (outcome, _) => return outcome.map(|it| it.omitted + it.skipped),
@@ -399,7 +400,7 @@ async fn warn_of_settings(source: &Bucket) -> Result<()> {
         ),
     ] {
         if exists {
-            eprintln!("ozone: warning: a mirror does not copy the {what} of {source}");
+            report!("ozone: warning: a mirror does not copy the {what} of {source}");
         }
     }
     Ok(())

@@ -10,6 +10,8 @@ use bytesize::ByteSize;
 use indicatif::{ProgressBar, ProgressFinish};
 use ozone_client::proto::MirrorRound;
 use ozone_common::rate::RateLimit;
+use ozone_common::report;
+use ozone_common::terminal;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -69,7 +71,7 @@ impl Meter {
     /// Names an entry and its problem.
     pub(crate) fn name(&self, path: &[u8], problem: impl Display) {
         let path = String::from_utf8_lossy(path);
-        self.bar.suspend(|| eprintln!("ozone: {path:?} {problem}"));
+        self.bar.suspend(|| report!("ozone: {path:?} {problem}"));
     }
 
     /// Names and counts an entry that does not arrive.
@@ -109,7 +111,7 @@ impl Meter {
             self.bar.tick();
         } else if now >= counts.logged + LOG_INTERVAL {
             counts.logged = now;
-            eprintln!("ozone: {}", counts.describe(now));
+            report!("ozone: {}", counts.describe(now));
         }
     }
 
@@ -136,13 +138,13 @@ impl Meter {
     pub(crate) fn report(&self, round: &MirrorRound, render: Render) -> Result<()> {
         self.bar.finish_and_clear();
         if round.omitted > 0 {
-            eprintln!(
+            report!(
                 "ozone: warning: the copy lacks {} files that are encrypted with customers' keys (SSE-C): copy them through S3",
                 round.omitted
             );
         }
         if round.skipped > 0 {
-            eprintln!(
+            report!(
                 "ozone: {} skipped files are missing from the copy, or have older content there",
                 round.skipped
             );
@@ -181,5 +183,5 @@ impl Counts {
 pub type Render = fn(&Value) -> String;
 
 pub(crate) fn print(render: Render, result: &Value) -> Result<()> {
-    writeln!(std::io::stdout(), "{}", render(result)).map_err(MirrorError::Output)
+    writeln!(std::io::stdout(), "{}", terminal::lines(&render(result))).map_err(MirrorError::Output)
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::TryStreamExt;
 use ozone_client::proto::{EntryChange, MirrorPhase, MirrorRound, MirrorState};
 use ozone_client::wire::om::Status;
+use ozone_common::report;
 
 use crate::bucket::{Bucket, hold_of};
 use crate::error::{MirrorError, Result};
@@ -34,7 +35,7 @@ pub(crate) async fn restore(
     let mut receiver = Receiver::inspect(to, origin).await?;
     if has_other_grants {
         receiver.carrier.keep_restrictions();
-        eprintln!(
+        report!(
             "ozone: warning: {to} gets no grants of a policy or of prefix ACLs, because those of {target} may be newer than its failover"
         );
     }
@@ -45,7 +46,7 @@ pub(crate) async fn restore(
             receiver.fence.set(None).await?;
         } else {
             receiver.carrier.keep_restrictions();
-            eprintln!(
+            report!(
                 "ozone: warning: {to} gets an earlier round, so it keeps the restrictions of that round, and gets no grants of a policy or of prefix ACLs"
             );
         }
@@ -191,7 +192,7 @@ pub(crate) async fn fail_back(
                 "{target} is still a mirror: run `ozone mirror failover` first"
             )));
         }
-        eprintln!("ozone: {target} is a mirror of {source} already");
+        report!("ozone: {target} is a mirror of {source} already");
         return primary.set(None).await.map(|()| 0);
     }
     if !has_begun || primary.is_undecided() {
@@ -218,7 +219,7 @@ pub(crate) async fn fail_back(
         // A failover since the rewind must end this command, not restart it.
         receiver.fence = primary;
     }
-    eprintln!(
+    report!(
         "ozone: {source} is read-only until the failback ends; `ozone mirror failover` on it gives up"
     );
     // A killed attempt that has frozen the target may still record its last round there. This attempt must void that request

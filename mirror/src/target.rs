@@ -2,6 +2,7 @@
 
 use ozone_client::proto::MirrorRound;
 use ozone_client::wire::om::Status;
+use ozone_common::report;
 use ozone_macros::boxed_async;
 use sha2::{Digest, Sha256};
 
@@ -113,7 +114,7 @@ pub(crate) async fn catch_up(
             && !is_current
         {
             // Otherwise an entry that cannot be skipped would stop the mirror even after its deletion.
-            eprintln!("ozone: a new round replaces {}: {error}", next.snapshot);
+            report!("ozone: a new round replaces {}: {error}", next.snapshot);
             source.discard(&next, &hold_of(&id)).await?;
             resyncs |= base.is_none() && target.pending().is_some();
             continue;
@@ -146,7 +147,7 @@ async fn resync(
     options: RoundOptions,
 ) -> Result<MirrorRound> {
     let (source, next) = (round.source, round.record());
-    eprintln!("ozone: {source} and its target have no common snapshot: comparing them");
+    report!("ozone: {source} and its target have no common snapshot: comparing them");
     let sent = target.resync(round, options).await;
     let mut known = target.pending().into_iter().chain(target.complete());
     if !known.any(|it| it.source_id == next.source_id) {

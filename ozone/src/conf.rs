@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use anyhow::{Error, Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use ozone_common::config::{Config, KEYS, ServiceNode, keys, om_nodes, scm_nodes};
+use ozone_common::report;
 use serde_json::{Value, json};
 
 use crate::error::{FAILED, describe, is_closed_output};
@@ -80,7 +81,7 @@ pub(crate) fn run(args: &GetconfArgs, config: &Config) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if is_closed_output(&error) => ExitCode::from(FAILED),
         Err(error) => {
-            eprintln!("{}", describe(&error));
+            report!("{}", describe(&error));
             ExitCode::from(FAILED)
         }
     }

@@ -7,6 +7,7 @@ use anyhow::{Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use ozone_client::ClientConfig;
 use ozone_common::config::Config;
+use ozone_common::report;
 use ozone_recon::cluster::{Freshness, Observation, Probe};
 use ozone_recon::doctor::{Diagnosis, Finding, Severity, set_muted};
 use serde_json::json;
@@ -167,7 +168,7 @@ pub(crate) async fn check(
         let seen = observe(&probe(config).await?, Freshness::New).await?;
         let diagnosis = Diagnosis::of(&seen);
         if let (Some([key, _]), Some(Severity::Critical)) = (unset, diagnosis.severity()) {
-            eprintln!(
+            report!(
                 "ozone: {key} has its default value. For another cluster, set OZONE_CONF_DIR (for `ozone up`: DIR/conf)."
             );
         }

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::Error;
+use ozone_common::report;
 use ozone_mirror::MirrorError;
 
 use crate::output::OutputError;
@@ -33,7 +34,7 @@ pub(crate) fn is_closed_output(error: &Error) -> bool {
 /// Prints the error, unless the reader of standard output has left.
 pub(crate) fn report(error: &Error) {
     if !is_closed_output(error) {
-        eprintln!("ozone: {}", describe(error));
+        report!("ozone: {}", describe(error));
     }
 }
 

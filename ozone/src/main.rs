@@ -47,6 +47,7 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use ozone_cli::{DebugArgs, FreonArgs, FsArgs, RepairArgs, S3Args, ShArgs, TenantArgs};
 use ozone_common::config::{Config, ConfigSources};
+use ozone_common::report;
 use ozone_common::supervisor::Supervisor;
 use ozone_common::telemetry::{LogFormat, LogOptions, init_logging};
 
@@ -264,10 +265,10 @@ fn main() -> ExitCode {
         Err(error) => error.exit(),
     };
     if let Err(error) = ozone_common::descriptors::raise_limit() {
-        eprintln!("cannot raise the limit on open files: {error}: set it with `ulimit -n`");
+        report!("cannot raise the limit on open files: {error}: set it with `ulimit -n`");
     }
     if let Err(error) = ozone_allocator::pool_large_buffers() {
-        eprintln!("cannot pool large buffers: {error}: remove oversize_threshold from MALLOC_CONF");
+        report!("cannot pool large buffers: {error}: remove oversize_threshold from MALLOC_CONF");
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -453,7 +454,7 @@ async fn run(mut args: Args) -> Result<ExitCode> {
     let is_quiet =
         matches!(command, Command::Sh(_) | Command::Fs(_)) && !std::io::stderr().is_terminal();
     if let Some(warning) = config.warning().filter(|_| !is_quiet) {
-        eprintln!("ozone: warning: {warning}");
+        report!("ozone: warning: {warning}");
     }
     let format = if args.log_json {
         LogFormat::Json

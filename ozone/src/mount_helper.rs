@@ -19,6 +19,7 @@ use std::sync::LazyLock;
 use clap::Parser;
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::unistd::{dup2_stderr, dup2_stdin, setsid};
+use ozone_common::report;
 use ozone_common::telemetry::LOG_LEVEL_ENV;
 use ozone_fs::{MountError, MountOptions, reaper};
 
@@ -139,7 +140,7 @@ pub(crate) fn run(words: Vec<OsString>) -> ExitCode {
     match mount(&args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("{NAME}: {error}");
+            report!("{NAME}: {error}");
             ExitCode::from(error.code())
         }
     }
@@ -151,7 +152,7 @@ fn mount(args: &HelperArgs) -> Result<(), HelperError> {
     options.conf = options.conf.or_else(installed_site_file);
     let mut command = options.command(args)?;
     if args.verbose {
-        eprintln!("{NAME}: {command:?}");
+        report!("{NAME}: {command:?}");
     }
     if args.fake {
         return Ok(());

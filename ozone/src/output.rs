@@ -1,10 +1,11 @@
 //! Fallible standard output. `println!` panics on a full disk or a closed pipe.
 
 use std::fmt::Display;
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 
 use anyhow::Result;
 pub(crate) use ozone_cli::table;
+use ozone_common::terminal;
 
 /// Standard output cannot be written.
 #[derive(Debug, thiserror::Error)]
@@ -13,7 +14,19 @@ pub(crate) struct OutputError(pub(crate) std::io::Error);
 
 /// Prints a line.
 pub(crate) fn line(text: impl Display) -> Result<()> {
-    write_line(&mut std::io::stdout().lock(), text)
+    write_line(
+        &mut std::io::stdout().lock(),
+        terminal::lines(&text.to_string()),
+    )
+}
+
+/// Clears the screen, if standard output is a terminal.
+pub(crate) fn clear() -> Result<()> {
+    let mut out = std::io::stdout();
+    if out.is_terminal() {
+        out.write_all(b"\x1b[H\x1b[2J").map_err(OutputError)?;
+    }
+    Ok(())
 }
 
 /// Prints `text`, or else `json` if `as_json`.

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use clap::Args;
+use ozone_common::report;
 use ozone_common::units::{format_duration, parse_duration_with_unit, rounded_size};
 use ozone_fs::profile::{ProfileLine, profile};
 use serde_json::json;
@@ -66,7 +67,7 @@ pub(crate) async fn run(args: &ProfileArgs) -> Result<()> {
         std::path::absolute(&args.mount).with_context(|| args.mount.display().to_string())?;
     let (mut signals, started) = (StopSignals::watch()?, Instant::now());
     let period = async {
-        eprintln!(
+        report!(
             "Recording for {}; Ctrl-C ends it earlier.",
             format_duration(args.duration)
         );

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result};
+use ozone_common::report;
 use ozone_fs::{MountError, MountedFs};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, watch};
@@ -118,7 +119,7 @@ pub(crate) async fn unmount(mounted: &MountedFs, signals: &mut StopSignals) -> R
     let unmounted = async {
         match mounted.unmount().await {
             Err(error) if !matches!(error, MountError::Lost(_)) => {
-                eprintln!(
+                report!(
                     "ozone: {error}; stopping once more (Ctrl-C or SIGTERM) forces the unmount"
                 );
                 unmount_when_idle(mounted).await
@@ -144,7 +145,7 @@ pub(crate) async fn force_unmount(mounted: &MountedFs) -> Result<()> {
     let path = mounted.path();
     match committed {
         true => {
-            eprintln!(
+            report!(
                 "ozone: {} is unmounted; exiting although processes may still have files open there",
                 path.display()
             );

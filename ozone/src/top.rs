@@ -1,6 +1,5 @@
 //! `ozone top`: the load of a cluster, refreshed in a terminal. It needs no Recon.
 
-use std::io::IsTerminal;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -14,8 +13,6 @@ use serde_json::{Value, json};
 use crate::doctor::{observe, probe};
 use crate::output::{self, table};
 
-/// Moves the cursor home and clears the screen (ECMA-48).
-const CLEAR: &str = "\x1b[H\x1b[2J";
 /// Rows of each list.
 const ROWS: usize = 8;
 /// Rows of each of the four lists of the load, which share the screen.
@@ -199,11 +196,6 @@ fn json_frame(seen: &Observation, rates: &Rates, load: &Load) -> Value {
 pub(crate) async fn run(args: &TopArgs, config: Config) -> Result<()> {
     let (probe, mut meter) = (probe(config).await?, Meter::default());
     meter.update(&observe(&probe, Freshness::Recent).await?);
-    let clear = if std::io::stdout().is_terminal() {
-        CLEAR
-    } else {
-        ""
-    };
     for _ in 0..args.iterations.unwrap_or(u64::MAX) {
         tokio::time::sleep(args.delay.max(Duration::from_secs(1))).await;
         let seen = observe(&probe, Freshness::Recent).await?;
@@ -212,7 +204,8 @@ pub(crate) async fn run(args: &TopArgs, config: Config) -> Result<()> {
         if args.json {
             output::line(json_frame(&seen, &rates, &load))?;
         } else {
-            output::line(format_args!("{clear}{}\n", frame(&seen, &rates, &load)))?;
+            output::clear()?;
+            output::line(format_args!("{}\n", frame(&seen, &rates, &load)))?;
         }
     }
     Ok(())

@@ -13,6 +13,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use nix::libc;
 use ozone_common::names::printable;
+use ozone_common::report;
 use ozone_common::units::rounded_size;
 use ozone_fs::DiskCacheStatus;
 use serde_json::json;
@@ -62,7 +63,7 @@ fn warm_up(args: &WarmupArgs) -> Result<()> {
     let (files, failures) = (AtomicU64::new(0), AtomicU64::new(0));
     let fail = |path: &Path, error: io::Error| {
         failures.fetch_add(1, Relaxed);
-        bar.suspend(|| eprintln!("ozone: {}: {error}", printable(&path.to_string_lossy())));
+        bar.suspend(|| report!("ozone: {}: {error}", printable(&path.to_string_lossy())));
     };
     let (paths, queue) = mpsc::sync_channel::<PathBuf>(64);
     let queue = Mutex::new(queue);

@@ -3,6 +3,7 @@
 use ozone_client::acl::{ACCESS, Acl, DEFAULT, Tag};
 use ozone_client::model::PosixAcl;
 use ozone_client::ofs::{AclChange, AclSpec, FileStatus, acl_subject, rwx};
+use ozone_common::terminal;
 
 use super::attributes::apply_to_all;
 use super::error::{FsError, Result};
@@ -17,7 +18,8 @@ const STICKY: u32 = 0o1000;
 pub(super) async fn getfacl(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
     let args = GETFACL.parse(words)?;
     let print = async |run: &mut Run<'_>, item: &Item| {
-        run.line(&describe(&item.text, item.status()?)).await
+        run.lines(&describe(&terminal::line(&item.text), item.status()?))
+            .await
     };
     apply_to_all(run, &args.arguments, args.has("R"), print).await
 }

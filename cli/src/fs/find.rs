@@ -1,5 +1,7 @@
 //! `-find`.
 
+use ozone_common::terminal;
+
 use super::error::{FsError, Result};
 use super::glob::Pattern;
 use super::item::Item;
@@ -99,7 +101,7 @@ async fn apply(run: &mut Run<'_>, item: &Item, terms: &[Term]) -> Result<()> {
                 }
             }
             Term::Print(end) => {
-                run.bytes(item.text.as_bytes()).await?;
+                run.bytes(terminal::line(&item.text).as_bytes()).await?;
                 run.bytes(&[*end]).await?;
             }
         }

@@ -57,7 +57,7 @@ pub(super) async fn usage(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
     }
     for word in words {
         let text = format!("{PREFIX} {}", line(named(&word)?));
-        run.line(&text).await?;
+        run.lines(&text).await?;
     }
     Ok(())
 }

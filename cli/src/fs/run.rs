@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use ozone_client::ofs::FileStatus;
+use ozone_common::terminal;
 
 use super::error::{FsError, Result};
 use super::filesystem::Entries;
@@ -41,7 +42,12 @@ impl<'a> Run<'a> {
     }
 
     pub(super) async fn line(&mut self, line: &str) -> Result<()> {
-        self.out.extend_from_slice(line.as_bytes());
+        self.lines(&terminal::line(line)).await
+    }
+
+    /// Like [`line`](Self::line), for a text with line feeds. Its names must have passed [`terminal::line`].
+    pub(super) async fn lines(&mut self, text: &str) -> Result<()> {
+        self.out.extend_from_slice(text.as_bytes());
         self.out.push(b'\n');
         self.flush_at(BUFFER_SIZE).await
     }

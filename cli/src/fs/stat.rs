@@ -1,6 +1,7 @@
 //! `-test`, `-stat`.
 
 use ozone_client::ofs::{FileStatus, Kind};
+use ozone_common::terminal;
 
 use super::display::{permission, utc_second};
 use super::error::{FsError, Result};
@@ -63,8 +64,8 @@ pub(super) async fn stat(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
         }
     }
     let work = async |run: &mut Run<'_>, item: Item| {
-        let line = fill_in(&format, item.status()?, item.name());
-        run.line(&line).await
+        let line = fill_in(&format, item.status()?, &terminal::line(item.name()));
+        run.lines(&line).await
     };
     run.each(&args.arguments, work).await
 }

@@ -37,7 +37,10 @@ pub(super) async fn getfattr(run: &mut Run<'_>, words: Vec<String>) -> Result<()
                 format!("{name}={}", encoding.encode(&value))
             });
         }
-        run.line(&lines.join("\n")).await
+        for line in &lines {
+            run.line(line).await?;
+        }
+        Ok(())
     };
     apply_to_all(run, &args.arguments, args.has("R"), print).await
 }

@@ -5,19 +5,23 @@ pub(crate) mod progress;
 pub(crate) mod size;
 pub(crate) mod table;
 
-use std::io::{IsTerminal, Write};
+use std::io::IsTerminal;
 use std::process::ExitCode;
 
+use ozone_common::{report, terminal};
 use serde::Serialize;
 use tokio::io::AsyncWriteExt;
 
 use crate::error::{CliError, Result};
 use crate::output::json::Array;
 
-/// Writes `text` to stdout and flushes.
+/// Writes `text`, which is UTF-8, to stdout and flushes.
 pub(crate) async fn print(text: &[u8]) -> Result<()> {
-    let mut out = tokio::io::stdout();
-    out.write_all(text).await.map_err(CliError::Output)?;
+    let (mut out, text) = (tokio::io::stdout(), String::from_utf8_lossy(text));
+    let text = terminal::lines(&text);
+    out.write_all(text.as_bytes())
+        .await
+        .map_err(CliError::Output)?;
     out.flush().await.map_err(CliError::Output)
 }
 
@@ -128,7 +132,7 @@ pub fn exit(outcome: Result<()>) -> ExitCode {
     ExitCode::from(error.exit_code())
 }
 
-/// Prints a line to stderr. Unlike `eprintln!`, ignores write errors.
+/// Prints a line to stderr.
 pub fn print_stderr(line: &str) {
-    let _ = writeln!(std::io::stderr(), "{}", line.trim_end());
+    report!("{}", line.trim_end());
 }

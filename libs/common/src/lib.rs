@@ -32,6 +32,7 @@ pub mod sampler;
 pub mod size_bins;
 pub mod supervisor;
 pub mod telemetry;
+pub mod terminal;
 pub mod topology;
 pub mod trace;
 pub mod trash;

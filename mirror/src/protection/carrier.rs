@@ -11,6 +11,7 @@ use ozone_client::proto::{CarriedSettings, MirrorRound, MirrorState, PrefixAcl};
 use ozone_client::wire::om::BucketLayoutProto;
 use ozone_client::wire::om::ozone_obj::ObjectType;
 use ozone_client::wire::settings::SettingKind;
+use ozone_common::report;
 
 use super::merge::{Merge, Step, digest};
 use super::{Protection, Protections, SETTINGS, policy};
@@ -99,7 +100,7 @@ impl Carrier {
     pub(crate) async fn relax(&self, fence: &mut Fence<'_>) -> Result<()> {
         if self.is_settled {
             for (name, reason) in self.carry(fence, Step::Relax).await? {
-                eprintln!(
+                report!(
                     "ozone: warning: {} differs from its source in the {name}: {reason}",
                     fence.bucket
                 );

@@ -20,6 +20,7 @@ use ozone_client::proto::{DirRef, MirrorPhase, MirrorRound, MirrorState};
 use ozone_client::wire::bucket::gdpr_flag;
 use ozone_client::wire::om::{BucketInfo, Status, StorageTypeProto};
 use ozone_client::wire::settings::{ObjectLock, TypedSetting, Versioning};
+use ozone_common::report;
 use ozone_macros::boxed_async;
 
 use self::changes::Plan;
@@ -167,7 +168,7 @@ impl<'a> Receiver<'a> {
         self.begin(round).await?;
         self.write(entries, &[], meter).await?;
         if has_old_copies {
-            eprintln!(
+            report!(
                 "ozone: warning: {} gets no grants of a policy or of prefix ACLs, because they could expose older copies of skipped files",
                 self.fence.bucket
             );
@@ -175,7 +176,7 @@ impl<'a> Receiver<'a> {
             self.relax().await?;
         }
         if meter.skipped() > 0 {
-            eprintln!(
+            report!(
                 "ozone: {} has all other files, and is still read-only: repeat the command to try the skipped ones again, or open it with `ozone mirror failover --force`",
                 self.fence.bucket
             );

@@ -4,6 +4,7 @@ use futures::{StreamExt, stream};
 use ozone_client::objects::NewSnapshot;
 use ozone_client::proto::{MirrorPhase, MirrorRound};
 use ozone_client::wire::om::Status;
+use ozone_common::report;
 
 use super::{Receiver, versions};
 use crate::bucket::{hold_of, snapshot_name};
@@ -123,7 +124,7 @@ impl Receiver<'_> {
             }
             _ => {}
         }
-        eprintln!(
+        report!(
             "ozone: the snapshot {name} keeps the state of {bucket} before its resynchronisation"
         );
         Ok(())

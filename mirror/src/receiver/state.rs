@@ -3,6 +3,7 @@
 use ozone_client::proto::{MirrorPhase, MirrorRound, MirrorState, ReceiveRequest};
 use ozone_client::wire::om::{CreateSnapshotRequest, Status, UpdateMirrorRequest};
 use ozone_client::wire::restore::{RestoreSnapshotRequest, RestoreState};
+use ozone_common::report;
 
 use crate::bucket::{Bucket, if_found};
 use crate::error::{MirrorError, Result};
@@ -253,9 +254,10 @@ impl<'a> Fence<'a> {
             0,
         );
         if !job.undo_snapshot.is_empty() {
-            eprintln!(
+            report!(
                 "ozone: the snapshot {} keeps the state of {} before its rollback",
-                job.undo_snapshot, self.bucket
+                job.undo_snapshot,
+                self.bucket
             );
         }
         let ended = client.objects().await_restore(job, |job| {

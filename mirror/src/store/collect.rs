@@ -5,6 +5,7 @@ use std::future::ready;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use ozone_common::report;
 
 use super::connection::Store;
 use super::format::{Blob, Chunk, Collection, Key, Manifest, Record, Run, Tree};
@@ -137,7 +138,7 @@ fn chunk_of(record: &Record) -> Result<Option<Chunk>> {
 /// Reads blobs of one pack, and leaves the damaged ones out.
 async fn read_intact(store: &Store, pack: u64, blobs: Vec<Blob>) -> Result<Vec<(Blob, Bytes)>> {
     match packs::read_all(store, pack, blobs.clone()).await {
-        Err(MirrorError::Damaged(reason)) => eprintln!("ozone: {reason}"),
+        Err(MirrorError::Damaged(reason)) => report!("ozone: {reason}"),
         outcome => return outcome,
     }
     let mut intact = Vec::new();

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use ozone_common::report;
 
 use super::REQUESTS;
 use super::collect::live_records;
@@ -78,13 +79,13 @@ async fn survey(
     };
     match find_damaged(&index, tree, listed, meter, &mut findings.damaged).await {
         Err(MirrorError::Damaged(reason)) => {
-            eprintln!("ozone: a part of the index is lost: {reason}");
+            report!("ozone: a part of the index is lost: {reason}");
             findings.is_index_lost = true;
         }
         outcome => outcome?,
     }
     for flaw in index.flaws() {
-        eprintln!("ozone: a copy of the index is lost: {flaw}");
+        report!("ozone: a copy of the index is lost: {flaw}");
         findings.damaged_pages += 1;
     }
     Ok(findings)
@@ -181,12 +182,12 @@ pub(super) async fn mark_losses(
     findings.damaged.extend(suspects.unwrap_or_default());
     tree.is_broken = findings.is_index_lost;
     if tree.is_broken {
-        eprintln!(
+        report!(
             "ozone: this round sends all files to {} again",
             head.store.url
         );
     } else if !findings.damaged.is_empty() {
-        eprintln!(
+        report!(
             "ozone: {} lacks data of {} files: the mirror will send them again",
             head.store.url,
             findings.damaged.len()

@@ -9,6 +9,7 @@ use object_store::{Error, ObjectStore};
 use ozone_client::proto::{MirrorPhase, MirrorRound, MirrorState};
 use ozone_client::wire::bucket::gdpr_flag;
 use ozone_client::wire::settings::{Encryption, TypedSetting};
+use ozone_common::report;
 use ozone_common::units::parse_duration_with_unit;
 use ozone_macros::boxed_async;
 
@@ -193,7 +194,7 @@ impl Target for StoreTarget {
     }
 
     fn keep_pending(&mut self) {
-        eprintln!(
+        report!(
             "ozone: the next round replaces a partial one in {}, whose snapshot the source has lost",
             self.head.store.url
         );
@@ -264,7 +265,7 @@ impl Target for StoreTarget {
             )?;
         }
         if let Some(last) = self.complete().filter(|_| self.head.manifest.keep_ms > 0) {
-            eprintln!(
+            report!(
                 "ozone: the round {} keeps the earlier state for the time of --keep-for",
                 last.snapshot
             );

@@ -3,6 +3,7 @@
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use ozone_cli::json::Instant;
+use ozone_common::report;
 use ozone_model::Redundancy;
 use ozone_proto::hdds::{ContainerInfoProto, LifeCycleState};
 use ozone_proto::scm::{
@@ -197,7 +198,7 @@ async fn list(args: ListArgs, admin: &Admin) -> Result<()> {
         found.extend(page.iter().filter(matches).map(to_json));
     }
     if found.len() > limit {
-        eprintln!(
+        report!(
             "Displaying {limit} containers. Container list has more containers: use --all or --start."
         );
         found.truncate(limit);

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use clap::Args;
+use ozone_common::report;
 use ozone_common::units::rounded_size;
 use ozone_proto::scm::{DrainDiskRequest, StorageReport};
 
@@ -67,7 +68,7 @@ pub(super) async fn run(args: DrainDiskArgs, admin: &Admin) -> Result<()> {
                 return admin.confirm(&text);
             }
             if text != shown {
-                eprintln!("{text}");
+                report!("{text}");
                 shown = text;
             }
         } else {

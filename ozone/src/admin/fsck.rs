@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use ozone_client::{Client, ClientConfig};
 use ozone_common::config::Config;
+use ozone_common::report;
 use ozone_fsck::{FsckArgs, Report};
 
 use crate::admin::target::{self, DEADLINE};
@@ -24,7 +25,7 @@ pub(super) async fn run(mut args: FsckArgs, config: Config) -> ExitCode {
     };
     if let Err(error) = checked.await {
         let error = describe(&error);
-        eprintln!("ozone: {error}");
+        report!("ozone: {error}");
         report.set_incomplete(error);
     }
     match output::either(args.json, report.to_json(), &report) {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use ozone_common::config::{Config, scm_addresses, scm_nodes};
+use ozone_common::report;
 use ozone_common::waiting::Wait;
 use ozone_proto::scm::GetSafeModeResponse;
 use ozone_scm::AdminError;
@@ -168,7 +169,7 @@ async fn wait(
                 json!({ "error": state }),
                 format_args!("{state} No more retries."),
             )?;
-            eprintln!(
+            report!(
                 "ozone: safe mode has not ended within {timeout:?}: see `ozone admin safemode status --verbose`"
             );
             return Ok(ExitCode::FAILURE);

@@ -3,6 +3,7 @@
 use anyhow::{Result, bail};
 use clap::Subcommand;
 use ozone_common::config::Config;
+use ozone_common::report;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::{om, scm};
 use ozone_recon::cluster::{Upgrade, UpgradeState};
@@ -107,7 +108,7 @@ async fn finalize(
     client.call_om(request, |_| Some(())).await?;
     // A user without a record would be a stranger if the user database failed at its first request.
     if let Err(error) = people::user::sync(Vec::new(), client.objects(), &config).await {
-        eprintln!(
+        report!(
             "ozone: warning: the accounts are not recorded yet ({error:#}): run `ozone user sync`"
         );
     }

@@ -16,6 +16,7 @@ use anyhow::{Context, Result};
 use futures::future::join_all;
 use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::ConfigSources;
+use ozone_common::report;
 
 use self::redaction::Redactor;
 use crate::daemon::blocking;
@@ -49,7 +50,7 @@ pub(crate) async fn run(path: Option<PathBuf>, sources: ConfigSources) -> Result
         )??;
     let mut file = file
         .with_context(|| format!("cannot create {shown}: give --bundle the name of a new file"))?;
-    eprintln!("Gathering for at most {:?}.", sections::TIMEOUT);
+    report!("Gathering for at most {:?}.", sections::TIMEOUT);
     let texts = join_all(sections.into_iter().map(sections::Section::gather)).await;
     blocking(move || {
         // In a section, the revision looks like a secret.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use ozone_common::config::{Config, HostPort};
 use ozone_common::http::fetch;
+use ozone_common::report;
 use ozone_common::waiting::Wait;
 use serde_json::{Value, json};
 
@@ -66,7 +67,7 @@ pub(super) fn bring_up(host: &Host, services: &[Service]) -> Result<()> {
     // SCM comes last: its safe mode waits for the datanodes.
     for &service in services.iter().rev() {
         wait_for(host, services, service, || check_ready(host, service))?;
-        eprintln!("ozone: {service} is ready");
+        report!("ozone: {service} is ready");
     }
     Ok(())
 }

@@ -67,7 +67,7 @@ pub(super) fn run(plan: &Plan) -> Result<()> {
                 "--disk names {} twice",
                 other.display()
             );
-            eprintln!(
+            report!(
                 "ozone: warning: {} and {} are on one filesystem: are the disks mounted?",
                 other.display(),
                 disk.display()
@@ -96,7 +96,7 @@ fn separate_web(host: &Host) -> Result<()> {
     }
     let is_shared = host.account(Tier::Web)?.uid == host.account(Tier::Servers)?.uid;
     if is_shared && host.runs_any(Tier::Web) && host.runs_any(Tier::Servers) {
-        eprintln!(
+        report!(
             "ozone: warning: the gateway and the console can read the servers' keys: only a setup by root from the \
              package gives them a user of their own"
         );
@@ -137,7 +137,7 @@ fn check_address(address: &str) -> Result<()> {
         "other hosts cannot call {address}: correct --address"
     );
     if bound.ip().is_loopback() {
-        eprintln!(
+        report!(
             "ozone: warning: {address} is a loopback address here, which other hosts cannot reach"
         );
     }
@@ -225,7 +225,7 @@ fn check_own_clock() -> Result<()> {
         .args(["show", "--value", "--property=NTPSynchronized"])
         .output();
     if asked.is_ok_and(|output| output.stdout == b"no\n") {
-        eprintln!("ozone: warning: the clock is not synchronized: run `timedatectl set-ntp true`");
+        report!("ozone: warning: the clock is not synchronized: run `timedatectl set-ntp true`");
     }
     Ok(())
 }

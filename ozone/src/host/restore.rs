@@ -6,6 +6,7 @@ use anyhow::{Result, bail, ensure};
 use clap::Args;
 use ozone_backup::Location;
 use ozone_common::disk::RealDisk;
+use ozone_common::report;
 use ozone_common::version_file::VersionFile;
 
 use super::credentials::{self, PENDING};
@@ -132,7 +133,7 @@ impl RestoreArgs {
             );
             // The other lines describe steps that this setup takes.
             let plan = String::from_utf8_lossy(&output.stdout);
-            eprintln!("ozone: {}", plan.lines().next().unwrap_or_default());
+            report!("ozone: {}", plan.lines().next().unwrap_or_default());
             files::publish(&marker, id.unwrap_or_default())?;
         }
         Ok(())

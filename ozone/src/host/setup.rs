@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::{Config, HostPort, scm_nodes, source_of_route};
+use ozone_common::report;
 use ozone_proto::scm::{GetMembersResponse, Setting};
 use ozone_security::join::{JoinRole, JoinToken, token_name};
 use ozone_security::live::LiveCredentials;
@@ -286,7 +287,7 @@ fn install(plan: &Plan) -> Result<Host> {
     }
     let host = plan.write()?;
     systemd::configure(&host)?;
-    eprintln!(
+    report!(
         "ozone: the checks have passed, and the configuration is in {}",
         host.conf_dir.display()
     );

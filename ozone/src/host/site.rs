@@ -12,6 +12,7 @@ use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::cluster::{self, HOST_FILE, Values};
 use ozone_common::config::{Config, ConfigError, ConfigSources, DiskDir, HostPort, Source};
 use ozone_common::disk::kept_path;
+use ozone_common::report;
 use ozone_common::topology::{RACK_KEY, parse_rack};
 use ozone_security::settings::JOIN_FILE;
 
@@ -210,7 +211,7 @@ pub(crate) fn load_or_generated(sources: &ConfigSources) -> Result<Config, Confi
         let Ok(generated) = load(&file) else {
             return Err(error);
         };
-        eprintln!(
+        report!(
             "ozone: warning: {error}: this command uses only {}",
             file.display()
         );

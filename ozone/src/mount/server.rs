@@ -15,6 +15,7 @@ use nix::unistd::setsid;
 use ozone_cli::MountOrigin;
 use ozone_client::{Client, ClientConfig};
 use ozone_common::config::Config;
+use ozone_common::report;
 use ozone_fs::{MountError, MountOptions, MountedFs};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, oneshot, watch};
@@ -222,7 +223,7 @@ async fn connect_first(
         if let Ok(connected) = timeout(FOREGROUND_TIME, &mut connecting).await {
             return connected;
         }
-        eprintln!("ozone: the filesystem will be mounted when an OM answers");
+        report!("ozone: the filesystem will be mounted when an OM answers");
         guard.release(Message::Released, &[]).await?;
     }
     connecting.await

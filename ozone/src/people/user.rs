@@ -12,6 +12,7 @@ use ozone_client::Objects;
 use ozone_client::objects::certificates_by_user;
 use ozone_common::config::Config;
 use ozone_common::config::public::Endpoint;
+use ozone_common::report;
 use ozone_common::units::{parse_size, rounded_size};
 use ozone_proto::identity::holder::Kind;
 use ozone_proto::identity::{ExplainAccessRequest, Holder, SyncIdentitiesResponse};
@@ -277,7 +278,7 @@ async fn explain(args: ExplainArgs, objects: &Objects, config: &Config) -> Resul
     let user = objects.info_user(&request.user).await;
     let reply = objects.explain_access(request).await?;
     if user.is_ok_and(|it| it.uid.is_none() && it.s3_keys == 0 && it.row == Default::default()) {
-        eprintln!("ozone: warning: this user has no record, key or account: check its name");
+        report!("ozone: warning: this user has no record, key or account: check its name");
     }
     let mut lines = vec![
         format!("Groups: {}", listed(&reply.groups)),
@@ -428,7 +429,7 @@ async fn add(args: &AddArgs, objects: &Objects, config: &Config) -> Result<()> {
     // Only now, so that the repetition of an interrupted command shows secrets.
     objects.complete_user(&user).await?;
     if user.uid.is_none() {
-        eprintln!(
+        report!(
             "ozone: warning: the OM's host has no account {name}. For mounts, create it with the same uid on all \
              managers and clients, and repeat this command"
         );
@@ -608,7 +609,7 @@ async fn quota(args: &QuotaArgs, objects: &Objects) -> Result<()> {
 
 fn warn_if_unknown(user: &UserSummary) {
     if user.uid.is_none() && user.row.added_ms == 0 && user.s3_keys + user.console_keys == 0 {
-        eprintln!(
+        report!(
             "ozone: warning: {} has no account and no key: check the name with `ozone user list`",
             user.name
         );

@@ -19,6 +19,7 @@ use ozone_cli::MountOrigin;
 use ozone_client::Client;
 use ozone_common::config::Config;
 use ozone_common::gateway::Server;
+use ozone_common::report;
 use ozone_common::telemetry::TelemetryError;
 use ozone_datanode::DatanodeServer;
 use ozone_fs::{MountError, MountOptions, MountedFs};
@@ -200,11 +201,11 @@ async fn until_stopped(
 
 /// Forces an unmount after a fatal error. Prints the reason first, because the shutdown may be slow.
 async fn unmount_after_failure(reason: &str, mounted: Option<&MountedFs>) -> Error {
-    eprintln!("ozone: {reason}");
+    report!("ozone: {reason}");
     if let Some(mounted) = mounted
         && let Err(lost) = signals::force_unmount(mounted).await
     {
-        eprintln!("ozone: {}", describe(&lost));
+        report!("ozone: {}", describe(&lost));
     }
     anyhow!("the cluster stopped after a fatal error")
 }

@@ -7,6 +7,7 @@ use anyhow::{Result, bail};
 use nix::libc;
 use ozone_client::objects::{KeyName, NewBucket, NewKey, Objects, Page};
 use ozone_client::{Client, ClientError};
+use ozone_common::report;
 use ozone_common::rng::{OsRng, Rng};
 
 /// Timeout for the first successful write.
@@ -71,7 +72,7 @@ async fn watch_failures(failures: impl Fn() -> Vec<String>) -> String {
     loop {
         let failures = failures();
         for failure in failures.iter().skip(reported) {
-            eprintln!("ozone: {failure}");
+            report!("ozone: {failure}");
         }
         reported = failures.len();
         if reported > 0 && started.elapsed() > DEGRADED_TIMEOUT {

@@ -1,5 +1,6 @@
-//! Progress bars, the interactive shell and completion.
+//! Names with control characters, progress bars, the interactive shell and completion.
 
+use std::fs;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
@@ -9,8 +10,12 @@ use ozone_tests::shell::run;
 
 /// Runs `ozone sh` on a pseudo-terminal, types `input`, asserts success, and returns the output.
 pub(crate) fn on_terminal(cluster: &Cluster, arguments: &str, input: &str) -> String {
+    ozone_on_terminal(cluster, &format!("sh {arguments}"), input)
+}
+
+fn ozone_on_terminal(cluster: &Cluster, arguments: &str, input: &str) -> String {
     let (ozone, om) = (binary(), cluster.om_address());
-    let line = format!("stty cols 80 rows 24; {ozone:?} -D ozone.om.address={om} sh {arguments}");
+    let line = format!("stty cols 80 rows 24; {ozone:?} -D ozone.om.address={om} {arguments}");
     let mut child = Command::new("script")
         .args(["--quiet", "--return", "--command", &line, "/dev/null"])
         .envs([("TERM", "xterm"), ("SHELL", "/bin/sh")])
@@ -35,6 +40,44 @@ fn the_interactive_shell_prompts_and_continues_after_an_error() {
     assert_eq!(shown.matches("ozone sh> ").count(), 3, "{shown}");
     assert!(shown.contains("VOLUME_NOT_FOUND"), "{shown}");
     cluster.sh(&format!("volume info {typed}"));
+}
+
+#[test]
+fn no_command_passes_the_control_characters_of_a_name_to_a_terminal() {
+    const NAME: &str = "a\x1b[7m\u{9b}MARK\nb";
+    let cluster = Cluster::shared();
+    let path = format!("/{}/bucket", cluster.volume());
+    let bucket = cluster.bucket(&cluster.volume(), "bucket");
+    cluster.sh(&format!("snapshot create {path} before"));
+    fs::create_dir(bucket.join(NAME)).unwrap();
+    fs::write(bucket.join(format!("{NAME}.txt")), "text").unwrap();
+    cluster.sh(&format!("snapshot create {path} after"));
+    cluster.sh(&format!("snapshot diff {path} before after"));
+    for command in [
+        "fs -ls @",
+        "fs -du @",
+        "fs -find @",
+        "fs -count '@/a*'",
+        "fs -stat %n '@/a*'",
+        "fs -checksum '@/a*.txt'",
+        "fs -getfacl '@/a*.txt'",
+        "fs -cat '@/a*b' || true",
+        "sh key list @",
+        "sh snapshot diff @ before after -r",
+        "sh snapshot restore @ before --dry-run",
+        "admin namespace du @",
+        "history @",
+        "fs -rm '@/a*.txt'",
+    ] {
+        let shown = ozone_on_terminal(&cluster, &command.replace('@', &path), "");
+        let is_raw = ["\x1b[7m", "\u{9b}", "MARK\r\nb"].map(|it| shown.contains(it));
+        assert!(
+            shown.contains("MARK") && is_raw == [false; 3],
+            "{command}: {shown:?}"
+        );
+    }
+    let piped = ozone_tests::ozone_fs::ok(&cluster, &["-ls", "-C", &path]);
+    assert!(piped.contains(NAME), "{piped:?}");
 }
 
 #[test]

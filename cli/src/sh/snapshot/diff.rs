@@ -7,6 +7,7 @@ use ozone_client::Objects;
 use ozone_client::objects::{DiffPage, SnapshotPair};
 use ozone_client::wire::om::snapshot_diff_response::JobStatusProto;
 use ozone_client::wire::om::{SnapshotDiffJobProto, SnapshotDiffResponse};
+use ozone_common::terminal;
 use ozone_common::waiting::Wait;
 
 use super::view::{DiffView, JobView, line};
@@ -162,7 +163,7 @@ async fn print_report(response: SnapshotDiffResponse, pair: SnapshotPair<'_>) ->
         pair.from, pair.to
     );
     for entry in &report.diff_list {
-        text.push_str(&line(entry));
+        text.push_str(&terminal::line(&line(entry)));
         text.push('\n');
     }
     if let Some(token) = report.token {

@@ -10,6 +10,7 @@ use ozone_client::wire::restore::restore_change::Kind;
 use ozone_client::wire::restore::{
     PreviewRestoreRequest, RestoreChange, RestoreJob, RestoreSnapshotRequest, RestoreState,
 };
+use ozone_common::terminal;
 use serde::Serialize;
 
 use super::{Target, bucket_of};
@@ -192,6 +193,7 @@ async fn preview(objects: &Objects, restore: RestoreSnapshotRequest) -> Result<(
 
 fn line(change: &RestoreChange) -> String {
     let [path, from] = [&change.path, &change.from].map(|it| String::from_utf8_lossy(it));
+    let [path, from] = [&path, &from].map(|it| terminal::line(it));
     match change.kind() {
         Kind::Create => format!("+\t./{path}\n"),
         Kind::Remove => format!("-\t./{path}\n"),

@@ -27,6 +27,7 @@ use futures::TryStreamExt;
 use ozone_client::proto::{InodeRow, MirrorPhase, MirrorRound, MirrorState};
 use ozone_client::wire::bucket::gdpr_flag;
 use ozone_client::wire::om::{BucketInfo, BucketLayoutProto};
+use ozone_common::report;
 
 use self::entry::Reader;
 use self::listing::Pages;
@@ -209,7 +210,7 @@ async fn run(
         if is_last {
             return refusal(reason);
         }
-        eprintln!("ozone: {to} is incomplete: {reason}");
+        report!("ozone: {to} is incomplete: {reason}");
         return Ok(missing);
     }
     if is_last {

@@ -12,6 +12,7 @@ use futures::stream::FuturesUnordered;
 use ozone_backup::Location;
 use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::Config;
+use ozone_common::report;
 use ozone_common::units::{rounded_duration, rounded_size};
 use ozone_proto::backup::backup_service_client::BackupServiceClient;
 use ozone_proto::backup::{BackupInfo, CreateRequest, ListRequest, Reason, VerifyRequest};
@@ -84,7 +85,7 @@ pub(super) async fn run(command: Command, config: Config) -> Result<()> {
     backups.sort_by_key(|backup| backup.created_ms);
     print(&backups, &known, json)?;
     if from.is_some() && !json {
-        eprintln!(
+        report!(
             "note: only the servers know of data that was freed after the newest backup in this place"
         );
     }
@@ -122,7 +123,7 @@ fn print(backups: &[BackupInfo], known: &[BackupInfo], json: bool) -> Result<()>
     )?;
     for loss in Loss::ALL {
         if !json && backups.iter().any(|it| names(it).contains(&loss.name())) {
-            eprintln!("{}: {}", loss.name(), loss.meaning());
+            report!("{}: {}", loss.name(), loss.meaning());
         }
     }
     Ok(())
@@ -167,7 +168,7 @@ async fn ask_all(config: Config, action: &Action) -> Result<(Vec<BackupInfo>, Ve
             Ok(Some(Ok(found))) => backups.extend(found),
             Ok(Some(Err(failure))) => failures.push(failure),
             Ok(None) => return Ok((backups, failures)),
-            Err(_) => eprintln!("servers still at work: {}", calls.len()),
+            Err(_) => report!("servers still at work: {}", calls.len()),
         }
     }
 }

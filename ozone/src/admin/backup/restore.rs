@@ -8,6 +8,7 @@ use ozone_backup::{Location, Restore};
 use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::config::Config;
 use ozone_common::disk::{RealDisk, kept_path};
+use ozone_common::report;
 use ozone_common::version_file::VersionFile;
 use ozone_om::store::storage_dirs::StorageDirs;
 
@@ -55,7 +56,7 @@ pub(super) fn run(args: &RestoreArgs, config: Config) -> Result<()> {
         service,
         args.id.as_deref(),
         own_cluster.as_deref(),
-        &|note| eprintln!("{note}"),
+        &|note| report!("{note}"),
     )?;
     let (info, name) = (backup.info.clone(), service.to_uppercase());
     let stopped = || {

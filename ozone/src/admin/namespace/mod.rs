@@ -11,6 +11,7 @@ use ozone_client::namespace::{ROOT, dir_of};
 use ozone_client::objects::KeyName;
 use ozone_client::proto::{DirRef, InodeKind, InodeRow, Quota, Usage};
 use ozone_common::config::Config;
+use ozone_common::terminal;
 use serde_json::json;
 
 use self::owners::Owner;
@@ -378,7 +379,7 @@ async fn print_du(
         row(
             &size(usage.size),
             &size(usage.space),
-            &format!("{path}/{name}"),
+            &terminal::line(&format!("{path}/{name}")),
         )
     };
     lines.extend(entries.iter().map(line));

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use clap::Subcommand;
 use ozone_common::config::{Config, DiskDir};
+use ozone_common::report;
 use serde_json::json;
 
 use self::health::Health;
@@ -262,7 +263,7 @@ fn is_shared(host: &Host, dir: &Path, health: &Health) -> Result<bool> {
 
 fn warn_if_shared(host: &Host, dir: &Path, health: &Health) -> Result<()> {
     if is_shared(host, dir, health)? {
-        eprintln!(
+        report!(
             "ozone: warning: {} is on the filesystem of / or of another disk: is the new disk mounted?",
             dir.display()
         );

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use ozone_client::ClientConfig;
 use ozone_common::config::Config;
+use ozone_common::report;
 use ozone_proto::scm::{HostInfo, HostedService, ServiceState, Survey, SurveyRequest};
 use ozone_recon::cluster::{Observation, Probe, Service as Group};
 use ozone_recon::hosts;
@@ -101,7 +102,7 @@ fn wait<T>(limit: Duration, mut attempt: impl FnMut() -> Result<Progress<T>>) ->
         };
         ensure!(began.elapsed() < limit, "{reason}");
         if shown.elapsed() >= NOTICE_INTERVAL {
-            eprintln!("ozone: waiting: {reason}");
+            report!("ozone: waiting: {reason}");
             shown = Instant::now();
         }
         std::thread::sleep(POLL_INTERVAL);

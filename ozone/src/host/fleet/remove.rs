@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use ozone_client::Client;
 use ozone_common::config::Config;
+use ozone_common::report;
 use ozone_proto::hdds::NodeOperationalState;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{RemoveOmRequest, TransferLeadershipRequest};
@@ -145,7 +146,7 @@ fn drain(fleet: &Fleet, host: &HostInfo, force: bool) -> Result<()> {
             .scm
             .call(|mut scm| async move { scm.set_operational_state(request.clone()).await }),
     )?;
-    eprintln!("ozone: the datanode of {address} is leaving service");
+    report!("ozone: the datanode of {address} is leaving service");
     fleet.wait(Duration::MAX, |seen| {
         let mut reasons = Vec::new();
         for node in seen
@@ -189,7 +190,7 @@ async fn expel(fleet: &Fleet, seen: &Observation, address: &str) -> Result<()> {
         let successor =
             others.find(|it| it.follows() && !it.is_damaged() && host_of(&it.address) != address);
         remove_member(fleet, member, successor.filter(|_| member.leads)).await?;
-        eprintln!("ozone: {member} has left its group");
+        report!("ozone: {member} has left its group");
     }
     tell_scm(fleet, address, true).await
 }

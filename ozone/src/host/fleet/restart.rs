@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
 use ozone_common::config::Config;
+use ozone_common::report;
 use ozone_common::rng::{OsRng, Rng};
 use ozone_proto::scm::{HostInfo, ServiceOrder, ServiceReport, ServiceState, Survey};
 use ozone_recon::cluster::Observation;
@@ -41,7 +42,7 @@ pub(in crate::host) fn run(
     let hosts = prepare(&fleet, services, force).context("nothing was restarted")?;
     for (done, host) in hosts.iter().enumerate() {
         let (address, count) = (&host.address, hosts.len());
-        eprintln!("ozone: restarting {address} ({} of {count})", done + 1);
+        report!("ozone: restarting {address} ({} of {count})", done + 1);
         restart_host(&fleet, host, services, force).with_context(|| {
             format!("the restart has stopped at {address}, after {done} of {count} hosts")
         })?;
@@ -87,7 +88,7 @@ fn prepare(fleet: &Fleet, services: &[Service], force: bool) -> Result<Vec<HostI
         }
     }
     order(fleet, hosts.iter().flat_map(processes).collect(), false)?;
-    eprintln!("ozone: the settings of all services have passed their checks");
+    report!("ozone: the settings of all services have passed their checks");
     Ok(hosts)
 }
 
@@ -237,7 +238,7 @@ fn order(fleet: &Fleet, mut pending: Vec<&ServiceReport>, restart: bool) -> Resu
                 ));
                 pending.push(old);
             } else if restart {
-                eprintln!("ozone: {subject} is ready");
+                report!("ozone: {subject} is ready");
             }
         }
         Ok(Progress::unless(&reasons))

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
 use ozone_common::config::Config;
+use ozone_common::report;
 use ozone_proto::scm::{ServiceState, Survey};
 use ozone_recon::cluster::{Observation, Service as Group};
 use ozone_recon::hosts::{self, DATANODE, data_obstacles, host_of, quorum_obstacle};
@@ -161,11 +162,11 @@ fn running(host: &Host, services: &[Service]) -> Vec<Service> {
 pub(in crate::host) fn warn(host: &Host, services: &[Service]) {
     match of_own(host, &running(host, services), WARNING_TIMEOUT) {
         Ok(reasons) if reasons.is_empty() => {}
-        Ok(reasons) => eprintln!(
+        Ok(reasons) => report!(
             "ozone: warning: stopping although the cluster needs this host:\n  {}",
             reasons.join("\n  ")
         ),
-        Err(error) => eprintln!(
+        Err(error) => report!(
             "ozone: warning: cannot tell whether the cluster needs this host: {}",
             describe(&error)
         ),

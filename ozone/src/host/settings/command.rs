@@ -10,6 +10,7 @@ use ozone_client::{Client, ClientConfig};
 use ozone_common::config::Config;
 use ozone_common::config::cluster::{self, Values};
 use ozone_common::config::public::Endpoint;
+use ozone_common::report;
 use ozone_om::access::admins::LIST_KEYS;
 use ozone_proto::om::Status;
 use ozone_proto::scm::{ChangeSettingsRequest, ClusterSettings, Setting};
@@ -93,7 +94,7 @@ pub(crate) fn run(args: &ConfigArgs, config: &Config) -> Result<()> {
             ConfigCommand::Set { force: true, .. } | ConfigCommand::Unset { force: true, .. }
         );
         match tell_oms(config, is_forced) {
-            Err(error) if is_forced => eprintln!("ozone: warning: {error:#}"),
+            Err(error) if is_forced => report!("ozone: warning: {error:#}"),
             told => told?,
         }
     }
@@ -117,10 +118,10 @@ fn tell_oms(config: &Config, may_be_down: bool) -> Result<()> {
             reply => reply.context(unconfirmed)?,
         };
     for line in reply.differences {
-        eprintln!("ozone: warning: {line}");
+        report!("ozone: warning: {line}");
     }
     if !reply.is_recorded {
-        eprintln!(
+        report!(
             "ozone: warning: until the upgrade is finalized, this needs `ozone host restart --all om`"
         );
     }

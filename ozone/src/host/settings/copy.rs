@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use nix::unistd::{AccessFlags, access};
 use ozone_common::config::{Config, cluster};
+use ozone_common::report;
 use ozone_proto::scm::{
     ClusterSettings, GetMembersRequest, GetMembersResponse, GetSettingsRequest, RunningSettings,
     Setting,
@@ -71,9 +72,7 @@ pub(in crate::host) fn fetch(host: &Host) -> Result<Host> {
         .find(|it| host.runs_any(*it))
         && capture(host.ozone_as(tier)?.args(["host", "fetch"])).is_err()
     {
-        eprintln!(
-            "ozone: SCM has not sent the cluster's settings, so this host uses its last copy"
-        );
+        report!("ozone: SCM has not sent the cluster's settings, so this host uses its last copy");
     }
     host.reloaded()
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use ozone_client::Objects;
+use ozone_common::report;
 use ozone_proto::namespace::UserRow;
 use ozone_proto::om::{CreateS3KeyRequest, S3Key};
 
@@ -113,7 +114,7 @@ impl Import<'_> {
         let (export, mut items, mut groups) = (self.export, BTreeSet::new(), BTreeSet::new());
         let mut report = |item: String, what: String, remedy: String| {
             if !self.args.keep.contains(&item) {
-                eprintln!("ozone: {item} differs from the export: {what}. Run `ozone {remedy}`");
+                report!("ozone: {item} differs from the export: {what}. Run `ozone {remedy}`");
                 items.insert(item);
             }
         };

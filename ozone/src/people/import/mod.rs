@@ -15,6 +15,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use ozone_client::objects::{AclTarget, KeyName, Page};
 use ozone_client::{ClientError, Objects};
+use ozone_common::report;
 use ozone_mirror::lost_minio_rights;
 use ozone_model::native_acl::CREATE;
 use ozone_proto::identity::Holder;
@@ -183,7 +184,7 @@ async fn warn_of_new_buckets(objects: &Objects, volume: &str) -> Result<()> {
         .iter()
         .any(|it| it.r#type() == AclType::World && it.rights & CREATE != 0)
     {
-        eprintln!(
+        report!(
             "ozone: warning: unlike in MinIO, all users may create buckets, and share them. To end that, run `ozone sh volume removeacl -a world::c {volume}`"
         );
     }
@@ -226,7 +227,7 @@ impl<'a> Import<'a> {
 
     fn refuse(&mut self, item: &str, reason: impl Display) {
         if !self.is_skipped(item) {
-            eprintln!("ozone: {item} is refused: {reason}");
+            report!("ozone: {item} is refused: {reason}");
             self.refused.insert(item.to_owned());
         }
     }
@@ -285,7 +286,7 @@ impl<'a> Import<'a> {
             return Ok(());
         }
         for request in lost_minio_rights(document).into_iter().filter(|_| is_used) {
-            eprintln!("ozone: warning: {item} no longer allows {request}");
+            report!("ozone: warning: {item} no longer allows {request}");
         }
         let Ok(document) = translated(document).map_err(|reason| self.refuse(&item, reason)) else {
             return Ok(());
