@@ -284,14 +284,14 @@ fn main() -> ExitCode {
     exit_now(outcome.unwrap_or_else(fail))
 }
 
-/// Parses a command line, with all values of `--set` in their order. Of a global option, clap keeps only the values
+/// Parses by the grammar `top`, with all values of `--set` in their order. Of a global option, clap keeps only the values
 /// of one subcommand, so this function gives each subcommand an option of its own.
-fn parse_args(words: &[OsString]) -> Result<Args, clap::Error> {
+fn parse_with(top: clap::Command, words: &[OsString]) -> Result<Args, clap::Error> {
     const ID: &str = "sets";
     fn add_below(command: clap::Command, option: &clap::Arg) -> clap::Command {
         command.mut_subcommands(|it| add_below(it.arg(option), option))
     }
-    let mut top = help::command().mut_arg(ID, |it| it.global(false));
+    let mut top = top.mut_arg(ID, |it| it.global(false));
     let option = top.get_arguments().find(|it| it.get_id() == ID).cloned();
     if let Some(option) = option {
         top = add_below(top, &option);
@@ -304,6 +304,12 @@ fn parse_args(words: &[OsString]) -> Result<Args, clap::Error> {
         .collect();
     let args = Args::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut top))?;
     Ok(Args { sets, ..args })
+}
+
+/// Parses a command line. Adding the examples to the help takes as long as the rest of a short command, so only a request
+/// for help or an error gets them.
+fn parse_args(words: &[OsString]) -> Result<Args, clap::Error> {
+    parse_with(Args::command(), words).or_else(|_| parse_with(help::command(), words))
 }
 
 /// Returns the index of the first word after the global options.
