@@ -11,6 +11,9 @@ readonly LONG='test(/^long::/)' SLICES=36
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
+# Otherwise nextest starts itself again before each test, which takes as long as most tests of the crates.
+export NEXTEST_DOUBLE_SPAWN=0
+
 pool=scripts/with-pool.sh
 if ((EUID == 0)); then
   profile=default

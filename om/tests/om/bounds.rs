@@ -13,17 +13,17 @@ use ozone_proto::om::*;
 use prost::Message;
 
 use crate::fixture::MIB;
-use crate::objects::{list, put};
+use crate::objects::put;
 use crate::support::{Om, extent, file_id, id, unlink};
 
 /// Serves a read directly from the tables.
-fn read(om: &Om, body: Body) -> Reply {
+pub(crate) fn read(om: &Om, body: Body) -> Reply {
     let store = om.state.store().unwrap();
     ops::read(&body, &*store).unwrap()
 }
 
 /// The file's row, and all of its extents.
-fn map(om: &Om, file: &Inode) -> (InodeRow, Vec<Extent>) {
+pub(crate) fn map(om: &Om, file: &Inode) -> (InodeRow, Vec<Extent>) {
     let store = om.state.store().unwrap();
     let row = namespace::find(&*store, file.r#ref.as_ref().unwrap());
     let row = row.unwrap().row;
@@ -185,51 +185,6 @@ fn a_batch_of_small_commits_to_a_fragmented_file_ends_early() {
         ..Default::default()
     });
     assert_eq!(answered_parts(&mut om, session, commit), 10);
-}
-
-#[test]
-fn deep_trees_are_listed_without_recursion() {
-    const DEPTH: usize = 3000;
-    let dir = tempfile::tempdir().unwrap();
-    let mut om = Om::open(dir.path());
-    om.bucket();
-    let deep = format!("{}key", "d/".repeat(DEPTH));
-    assert_eq!(put(&mut om, &deep), Status::Ok);
-    assert_eq!(put(&mut om, "d/d/e/beside"), Status::Ok);
-    assert_eq!(put(&mut om, "last"), Status::Ok);
-    let far = format!("{}key", "d/".repeat(5000));
-    assert_eq!(put(&mut om, &far), Status::NameTooLong);
-    // A small stack proves that the listing does not recurse for each directory.
-    let small = std::thread::Builder::new().stack_size(256 << 10);
-    let listed = small.spawn(move || {
-        let objects = list(&om, "", "", "", 1000);
-        assert_eq!(objects, [&deep, "d/d/e/beside", "last"]);
-        let request = ListKeysRequest {
-            volume_name: "vol".into(),
-            bucket_name: "bucket".into(),
-            ..Default::default()
-        };
-        let mut keys = Vec::new();
-        loop {
-            let start_key = keys.last().cloned();
-            let request = ListKeysRequest {
-                start_key,
-                ..request.clone()
-            };
-            let Reply::ListKeysResponse(page) = read(&om, Body::ListKeysRequest(request)) else {
-                panic!("no keys")
-            };
-            let more = page.is_truncated();
-            keys.extend(page.key_info.into_iter().map(|key| key.key_name));
-            if !more {
-                break;
-            }
-        }
-        assert_eq!(keys.len(), DEPTH + 4, "directories, three keys, and e/");
-        assert!(keys.contains(&deep));
-        assert_eq!(keys.last().unwrap(), "last");
-    });
-    listed.unwrap().join().unwrap();
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ozone_om::replica::state::OmState;
 use ozone_om::state::snapshots::changes::Comparison;
 use ozone_om::state::snapshots::diff::compute::compute;
 use ozone_om::state::snapshots::diff::entry::DiffEntry;
@@ -14,7 +13,6 @@ use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::*;
-use ozone_raft::{ApplyBatch, StateMachine};
 
 use crate::objects::{args, delete, expected, list, put};
 use crate::support::{Om, extent, inline};
@@ -61,7 +59,7 @@ fn used(om: &Om) -> (u64, u64) {
 }
 
 /// Keys that a filesystem bucket would refuse or treat as equal.
-const UNUSUAL_KEYS: &[&str] = &[
+pub(crate) const UNUSUAL_KEYS: &[&str] = &[
     "a",
     "a/",
     "a/b",
@@ -299,32 +297,32 @@ fn a_replaced_key_is_kept_for_its_reader() {
 }
 
 /// A deterministic pseudo-random generator.
-struct Random(u64);
+pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
-    fn below(&mut self, limit: u64) -> u64 {
+    pub(crate) fn below(&mut self, limit: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;
         self.0 % limit
     }
 
-    fn key(&mut self) -> &'static str {
+    pub(crate) fn key(&mut self) -> &'static str {
         UNUSUAL_KEYS[self.below(UNUSUAL_KEYS.len() as u64) as usize]
     }
 }
 
 /// A bucket and its expected content: the block of each key.
-struct Model {
+pub(crate) struct Model {
     pub(crate) om: Om,
     pub(crate) root: DirRef,
     session: u64,
-    keys: BTreeMap<String, u64>,
+    pub(crate) keys: BTreeMap<String, u64>,
     next_block: u64,
 }
 
 impl Model {
-    fn new(dir: &std::path::Path) -> Self {
+    pub(crate) fn new(dir: &std::path::Path) -> Self {
         let mut om = Om::open(dir);
         let root = object_store(&mut om);
         let session = om.open_session();
@@ -345,7 +343,7 @@ impl Model {
         })
     }
 
-    fn put(&mut self, key: &str) {
+    pub(crate) fn put(&mut self, key: &str) {
         let block = self.next_block;
         self.next_block += 1;
         self.om.block(self.session, block);
@@ -367,7 +365,7 @@ impl Model {
         self.keys.insert(key.to_owned(), block);
     }
 
-    fn remove(&mut self, key: &str) {
+    pub(crate) fn remove(&mut self, key: &str) {
         let request = DeleteKeyRequest {
             key_args: args(key),
             holders: self.unopened(key),
@@ -381,7 +379,7 @@ impl Model {
         assert_eq!(deleted, wanted, "{key:?}");
     }
 
-    fn rename(&mut self, from: &str, to: &str) {
+    pub(crate) fn rename(&mut self, from: &str, to: &str) {
         let request = RenameKeyRequest {
             key_args: args(from),
             to_key_name: to.into(),
@@ -400,7 +398,7 @@ impl Model {
         assert_eq!(renamed, wanted, "{from:?} {to:?}");
     }
 
-    fn copy(&mut self, from: &str, to: &str) {
+    pub(crate) fn copy(&mut self, from: &str, to: &str) {
         let request = CopyKeyRequest {
             source: args(from),
             key_args: KeyArgs {
@@ -453,7 +451,7 @@ impl Model {
         assert_eq!(response.status(), Status::Ok, "{:?}", response.message);
     }
 
-    fn check(&self) {
+    pub(crate) fn check(&self) {
         let store = self.om.state.store().unwrap();
         assert_eq!(self.found(&*store), self.keys);
         drop(store);
@@ -466,66 +464,6 @@ impl Model {
             "{refs} references to {}",
             blocks.len()
         );
-    }
-}
-
-#[test]
-fn random_histories_match_a_map_and_replay_to_the_same_rows() {
-    for seed in 1..6 {
-        let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let mut model = Model::new(one.path());
-        let mut random = Random(seed * 7919);
-        for step in 0..400 {
-            let (a, b) = (random.key(), random.key());
-            match random.below(6) {
-                0 | 1 => model.put(a),
-                2 => model.remove(a),
-                3 => model.rename(a, b),
-                4 if a != b => model.copy(a, b),
-                _ => model.om.purge(),
-            }
-            if step % 20 == 0 {
-                model.check();
-            }
-        }
-        model.check();
-        let state = model.om.dump();
-        let replayed = OmState::open(two.path(), 4).unwrap();
-        let position = model.om.log.len().to_be_bytes();
-        let batch = ApplyBatch {
-            commands: &model.om.log,
-            position: &position,
-        };
-        replayed.apply(batch).unwrap();
-        let replayed = Om {
-            state: replayed,
-            log: Vec::new(),
-            default_replication: None,
-            layout: None,
-            has_caller: false,
-        };
-        for (table, rows) in replayed.dump() {
-            // The stored Raft position depends on the batching.
-            assert!(
-                table == "transactionInfoTable" || rows == state[table],
-                "{table}"
-            );
-        }
-        for key in UNUSUAL_KEYS {
-            if model.keys.contains_key(*key) {
-                model.remove(key);
-            }
-        }
-        model.om.purge();
-        model.check();
-        assert_eq!(model.om.rows(tables::BLOCK_REF), 0);
-        assert_eq!(model.om.rows(tables::LOCATION), 1, "only the bucket");
-        let delete = DeleteBucketRequest {
-            volume_name: "vol".into(),
-            bucket_name: "bucket".into(),
-        };
-        let response = model.om.call(Body::DeleteBucketRequest(delete));
-        assert_eq!(response.status(), Status::Ok);
     }
 }
 

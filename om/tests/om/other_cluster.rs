@@ -31,13 +31,13 @@ use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
 
 /// Upper bound on waits for events that must happen.
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A fake SCM that reports a cluster id and records the request types.
 #[derive(Clone)]
-struct Scm {
+pub(crate) struct Scm {
     cluster_id: Arc<Mutex<&'static str>>,
-    requests: Arc<Mutex<Vec<Type>>>,
+    pub(crate) requests: Arc<Mutex<Vec<Type>>>,
 }
 
 #[ozone_macros::boxed_async]
@@ -68,7 +68,7 @@ impl ScmBlockLocationProtocolService for Scm {
 }
 
 impl Scm {
-    async fn serve(cluster_id: &'static str, at: SocketAddr) -> (Self, SocketAddr) {
+    pub(crate) async fn serve(cluster_id: &'static str, at: SocketAddr) -> (Self, SocketAddr) {
         let scm = Self {
             cluster_id: Arc::new(Mutex::new(cluster_id)),
             requests: Arc::default(),
@@ -113,7 +113,7 @@ pub(crate) fn om_options(dir: &Path, scm: SocketAddr) -> OmOptions {
     }
 }
 
-fn assert_names_both(text: &str) {
+pub(crate) fn assert_names_both(text: &str) {
     for words in ["VERSION", "CID-own", "CID-other"] {
         assert!(text.contains(words), "{text}");
     }
@@ -127,28 +127,6 @@ async fn an_om_does_not_start_with_a_foreign_scm() {
     let refused = OmServer::start(om_options(dir.path(), address)).await;
     assert_names_both(&refused.err().unwrap().to_string());
     assert_eq!(*scm.requests.lock(), [Type::GetScmInfo]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_om_starts_without_scm_and_stops_when_a_foreign_scm_appears() {
-    let dir = tempfile::tempdir().unwrap();
-    let free = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = free.local_addr().unwrap();
-    drop(free);
-    let om = OmServer::start(om_options(dir.path(), address))
-        .await
-        .unwrap();
-    let (scm, _) = Scm::serve("CID-other", address).await;
-    let foreign = tokio::time::timeout(TIMEOUT, om.fatal_error())
-        .await
-        .unwrap();
-    assert_names_both(&foreign.to_string());
-    om.shutdown().await;
-    let requests = scm.requests.lock();
-    assert!(
-        requests.iter().all(|kind| *kind == Type::GetScmInfo),
-        "{requests:?}"
-    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

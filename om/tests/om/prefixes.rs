@@ -82,33 +82,6 @@ pub(crate) fn faults(om: &Om) -> Vec<String> {
 }
 
 #[test]
-fn the_time_of_a_large_directory_costs_as_much_as_that_of_a_small_one() {
-    let cpu_ns = || -> u64 {
-        let fields = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
-        fields.split(' ').next().unwrap().parse().unwrap()
-    };
-    let dir = tempfile::tempdir().unwrap();
-    let mut om = Om::open(dir.path());
-    let root = object_store(&mut om);
-    let [small, large] = [("small/", 5), ("large/", 5000)].map(|(prefix, entries)| {
-        let key = |number: u32| format!("{prefix}{number:05}");
-        for number in 0..entries {
-            assert_eq!(put(&mut om, &key(number)), Status::Ok);
-        }
-        let began = cpu_ns();
-        // As in a queue, each deletion takes the entry that the row names.
-        for number in 0..300 {
-            assert_eq!(put(&mut om, &key(entries + number)), Status::Ok);
-            let before = mtime(&om, root, prefix.as_bytes());
-            assert_eq!(delete(&mut om, &key(number)), Status::Ok);
-            assert!(mtime(&om, root, prefix.as_bytes()) > before);
-        }
-        cpu_ns() - began
-    });
-    assert!(large < 4 * small, "{large} ns beside {small} ns");
-}
-
-#[test]
 fn keys_of_the_previous_layout_get_times_at_once_and_handles_from_the_backfill() {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());

@@ -13,7 +13,6 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 use crate::objects::{args, put};
-use crate::old_rows;
 use crate::support::{Om, extent, id, inline, rename, unlink};
 
 pub(crate) const MIB: u64 = 1 << 20;
@@ -110,7 +109,7 @@ fn walk(rows: &impl Rows, dir: DirRef, path: &str) -> Vec<(String, DirRef, Strin
 
 /// Compares the counters of the bucket and of each directory with the tree. The content of a file counts for its name
 /// in the oldest directory.
-fn assert_counted(om: &Om, root: DirRef) {
+pub(crate) fn assert_counted(om: &Om, root: DirRef) {
     let mut all = walk(&*om.state.store().unwrap(), root, "");
     all.sort_by_key(|(_, dir, ..)| dir.parent_id);
     let directories = all.iter().filter(|(.., row)| namespace::is_dir(row));
@@ -151,7 +150,7 @@ fn has_outside_links(all: &[(String, DirRef, String, InodeRow)], top: &str) -> b
 }
 
 /// Returns a change of names or content. Many are refused.
-fn random_change(om: &Om, root: DirRef, rng: &mut StdRng) -> Body {
+pub(crate) fn random_change(om: &Om, root: DirRef, rng: &mut StdRng) -> Body {
     let all = walk(&*om.state.store().unwrap(), root, "");
     let directories = all.iter().filter(|(.., row)| namespace::is_dir(row));
     let directories: Vec<_> = directories
@@ -220,59 +219,13 @@ pub(crate) fn corrections(om: &Om, root: DirRef) -> Vec<Correction> {
     found
 }
 
-fn owner_corrections(om: &Om, root: DirRef) -> Vec<OwnerUsage> {
+pub(crate) fn owner_corrections(om: &Om, root: DirRef) -> Vec<OwnerUsage> {
     owners::compare(&*om.state.store().unwrap(), &root, &|| Ok(())).unwrap()
 }
 
-fn purge_all(om: &mut Om) {
+pub(crate) fn purge_all(om: &mut Om) {
     while om.rows(ozone_om::tables::DELETED_DIRECTORY) > 0 {
         om.purge();
-    }
-}
-
-#[test]
-fn the_counters_of_all_directories_follow_random_changes() {
-    let (dir, mut rng) = (tempfile::tempdir().unwrap(), StdRng::seed_from_u64(1));
-    let mut om = Om::open(dir.path());
-    let (root, _) = om.bucket();
-    for _ in 0..150 {
-        for _ in 0..20 {
-            om.call(random_change(&om, root, &mut rng));
-        }
-        // A hard link outside of a deleted tree gets the content back when the tree is purged.
-        purge_all(&mut om);
-        assert_counted(&om, root);
-        assert_eq!(corrections(&om, root), []);
-        assert_eq!(owner_corrections(&om, root), []);
-    }
-}
-
-#[test]
-fn a_bucket_of_the_older_layout_is_recounted_while_it_changes() {
-    for seed in 0..14 {
-        let (dir, mut rng) = (tempfile::tempdir().unwrap(), StdRng::seed_from_u64(seed));
-        let mut om = Om::open(dir.path());
-        let (root, _) = om.bucket();
-        for step in 0..160 {
-            if step == 150 {
-                old_rows::drop_counters(&om, seed >= 10);
-            }
-            om.call(random_change(&om, root, &mut rng));
-        }
-        let mut owners = owner_corrections(&om, root);
-        for correction in corrections(&om, root) {
-            om.call(random_change(&om, root, &mut rng));
-            let request = CorrectUsageRequest {
-                root: Some(root),
-                corrections: vec![correction],
-                owners: std::mem::take(&mut owners),
-                corrected: None,
-            };
-            assert_eq!(om.call(Body::CorrectUsage(request)).status(), Status::Ok);
-        }
-        purge_all(&mut om);
-        assert_counted(&om, root);
-        assert_eq!(owner_corrections(&om, root), []);
     }
 }
 

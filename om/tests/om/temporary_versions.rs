@@ -8,14 +8,14 @@ use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 
 use crate::object_store::object_store;
-use crate::objects::{delete, put};
+use crate::objects::delete;
 use crate::support::{Om, rename};
 use crate::versions::{list, remove, set_versioning};
 
-struct Mount {
-    om: Om,
+pub(crate) struct Mount {
+    pub(crate) om: Om,
     root: DirRef,
-    session: u64,
+    pub(crate) session: u64,
 }
 
 impl Mount {
@@ -26,7 +26,7 @@ impl Mount {
     }
 
     /// Creates or edits the file `old`.
-    fn save(&mut self, size: u64) {
+    pub(crate) fn save(&mut self, size: u64) {
         let Some(Reply::Create(created)) = self.send(Body::Create(CreateRequest {
             dir: Some(self.root),
             name: "old".into(),
@@ -50,7 +50,7 @@ impl Mount {
 }
 
 /// Returns the sizes in the history of `old` after its rename, the newest first. A marker has 0.
-fn history_after(before: impl FnOnce(&mut Mount)) -> Vec<u64> {
+pub(crate) fn history_after(before: impl FnOnce(&mut Mount)) -> Vec<u64> {
     let dir = tempfile::tempdir().unwrap();
     let mut om = Om::open(dir.path());
     let (root, session) = (object_store(&mut om), om.open_session());
@@ -61,34 +61,6 @@ fn history_after(before: impl FnOnce(&mut Mount)) -> Vec<u64> {
     let all = list(&mut mount.om, 10, "", |_, _| {}).objects;
     assert_eq!(all[0].key(), "new");
     all[1..].iter().map(|it| it.size()).collect()
-}
-
-#[test]
-fn a_rename_drops_only_a_version_that_its_mount_has_just_created() {
-    let after_save = |then: fn(&mut Mount)| {
-        history_after(|it| {
-            it.save(7);
-            then(it);
-        })
-    };
-    assert!(after_save(|_| {}).is_empty());
-    assert_eq!(after_save(|it| it.save(8)), [0, 8, 7]);
-    assert_eq!(after_save(|it| it.session = it.om.open_session()), [0, 7]);
-    // Each command takes a second.
-    assert_eq!(after_save(|it| (0..60).for_each(|_| it.om.purge())), [0, 7]);
-    let hold = |it: &mut Mount| {
-        it.om.edit(ozone_om::tables::KEY, |_, row| {
-            row.lock.get_or_insert_default().legal_hold = Some(true);
-        });
-    };
-    assert_eq!(after_save(hold), [0, 7]);
-    let upload = |it: &mut Mount| assert_eq!(put(&mut it.om, "old"), Status::Ok);
-    assert_eq!(history_after(upload), [0, 3]);
-    let unfinalized = |it: &mut Mount| {
-        it.om.layout = Some(17);
-        it.save(7);
-    };
-    assert_eq!(history_after(unfinalized), [0, 7]);
 }
 
 #[test]

@@ -4,25 +4,23 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use ozone_model::prefixes::directory_id;
+use ozone_om::ops;
 use ozone_om::state::usage::{owners, recount};
-use ozone_om::{ops, tables};
 use ozone_proto::namespace::DirRef;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::*;
 use ozone_proto::settings::{SetBucketSettingRequest, SettingKind, Versioning};
 use ozone_proto::version;
-use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
 
 use crate::object_store::object_store;
 use crate::objects::{args, delete, page, put};
-use crate::support::{CountingRows, Om, inline, rename};
+use crate::support::{CountingRows, Om, inline};
 
 /// Only a separator that precedes every byte keeps the entries of each together.
-const KEYS: [&str; 5] = ["data", "data\u{1}", "data.csv", "data/a", "data/b"];
+pub(crate) const KEYS: [&str; 5] = ["data", "data\u{1}", "data.csv", "data/a", "data/b"];
 
 /// The size of each entry, 0 for a marker, and whether it is the null version. The newest is first.
-type Model = BTreeMap<String, Vec<(u64, bool)>>;
+pub(crate) type Model = BTreeMap<String, Vec<(u64, bool)>>;
 
 pub(crate) fn set_versioning(om: &mut Om, enabled: bool) {
     let request = SetBucketSettingRequest {
@@ -39,7 +37,7 @@ pub(crate) fn set_versioning(om: &mut Om, enabled: bool) {
 }
 
 /// All these commands have the same time, as after a step of the clock.
-fn put_bytes(om: &mut Om, key: &str, size: u64) {
+pub(crate) fn put_bytes(om: &mut Om, key: &str, size: u64) {
     let key_args = KeyArgs {
         extents: vec![inline(0, &vec![1; size as usize])],
         ..args(key)
@@ -87,7 +85,7 @@ pub(crate) fn list(
 }
 
 /// Compares all listings and counters with the model, and returns the entries.
-fn check(om: &mut Om, root: &DirRef, model: &Model, limit: u32) -> Vec<ListedObject> {
+pub(crate) fn check(om: &mut Om, root: &DirRef, model: &Model, limit: u32) -> Vec<ListedObject> {
     let listed = list(om, limit, "", |_, _| {}).objects;
     let mut found = Model::new();
     for entries in listed.chunk_by(|a, b| a.key == b.key) {
@@ -128,73 +126,6 @@ fn check(om: &mut Om, root: &DirRef, model: &Model, limit: u32) -> Vec<ListedObj
     })
     .unwrap();
     listed
-}
-
-#[test]
-fn random_changes_follow_the_rules_of_s3_and_leave_no_rows_behind() {
-    let (dir, mut rng) = (tempfile::tempdir().unwrap(), StdRng::seed_from_u64(1));
-    let mut om = Om::open(dir.path());
-    let root = object_store(&mut om);
-    let (mut model, mut enabled) = (Model::new(), true);
-    for key in KEYS {
-        put_bytes(&mut om, key, 1);
-        model.insert(key.into(), vec![(1, true)]);
-    }
-    set_versioning(&mut om, enabled);
-    for size in 2..600 {
-        model.retain(|_, entries| !entries.is_empty());
-        let listed = check(&mut om, &root, &model, rng.random_range(1..8));
-        let [key, other] = [(); 2].map(|()| KEYS[rng.random_range(0..KEYS.len())]);
-        let current = model.get(key).map_or(0, |entries| entries[0].0);
-        let mut add = |key: &str, size| {
-            let entries = model.entry(key.into()).or_default();
-            entries.retain(|(_, is_null)| enabled || !is_null);
-            entries.insert(0, (size, !enabled));
-        };
-        match rng.random_range(0..12) {
-            0..3 => {
-                put_bytes(&mut om, key, size);
-                add(key, size);
-            }
-            3 | 4 => {
-                assert_eq!(delete(&mut om, key), Status::Ok);
-                add(key, 0);
-            }
-            5 if current > 0 && key != other => {
-                assert_eq!(
-                    om.call(Body::Rename(rename(root, key, root, other)))
-                        .status(),
-                    Status::Ok
-                );
-                add(other, current);
-                add(key, 0);
-            }
-            6 => {
-                enabled = !enabled;
-                set_versioning(&mut om, enabled);
-            }
-            _ => {
-                let at = rng.random_range(0..3);
-                if let Some(entry) = listed.iter().filter(|it| it.key() == key).nth(at) {
-                    remove(&mut om, entry);
-                    model.get_mut(key).unwrap().remove(at);
-                }
-            }
-        }
-    }
-    // Each page continues from an entry that is gone.
-    let removed = list(&mut om, 1, "", remove).objects.len();
-    assert_eq!(removed, model.values().flatten().count());
-    check(&mut om, &root, &Model::new(), 1);
-    om.purge();
-    assert_eq!(
-        [
-            om.rows(tables::INODE),
-            om.rows(tables::VERSION),
-            om.rows(tables::INLINE)
-        ],
-        [0; 3]
-    );
 }
 
 #[test]

@@ -21,9 +21,8 @@ use super::sharing::{Grant, PASSED, POOL_VARIABLE, Request, suffix};
 use super::{Cluster, ClusterOptions, send_signal};
 use crate::fsck::responds;
 
-/// Enough for the usual options of the tests that run at once. The timers of an idle cluster use as much CPU time in half
-/// a minute as the start of a new one.
-const MAX_IDLE_CLUSTERS: usize = 8;
+/// The timers of an idle cluster use as much CPU time in half a minute as the start of a new one.
+const MAX_IDLE_CLUSTERS: usize = 6;
 /// The data of all tests stays until the cluster ends, usually in memory.
 const MAX_TESTS_PER_CLUSTER: usize = 150;
 /// Ends a final check that hangs, as nextest ends a test.

@@ -11,7 +11,7 @@ use ozone_tests::refused::{assert_logged, assert_refused};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, Refused};
 
-fn refusal(cluster: &mut Cluster) -> Refused {
+pub(crate) fn refusal(cluster: &mut Cluster) -> Refused {
     cluster.try_start().expect_err("a refusal")
 }
 
@@ -147,26 +147,6 @@ pub(crate) fn with_logs() -> (Cluster, PathBuf, Vec<u8>) {
     let content = bytes(9, 1 << 20);
     write_durably(&file, &content).unwrap();
     (cluster, file, content)
-}
-
-#[test]
-fn a_corrupt_log_entry_prevents_startup() {
-    let (mut cluster, file, content) = with_logs();
-    for n in 0..20 {
-        write_durably(&file.with_file_name(format!("f{n}")), b"content").unwrap();
-    }
-    for server in ["om", "scm"] {
-        cluster.kill9();
-        let log = log_in(&cluster.dir().join(server));
-        flip(&log, 32 + 40);
-        let name = log.display().to_string();
-        assert_refused(&refusal(&mut cluster), &[&name, "offset 32", "damaged"]);
-        // The failed start discarded nothing: restoring the byte recovers all data.
-        flip(&log, 32 + 40);
-        cluster.restart();
-        assert_eq!(fs::read(&file).unwrap(), content);
-        assert_eq!(fs::read(file.with_file_name("f19")).unwrap(), b"content");
-    }
 }
 
 #[test]

@@ -2,9 +2,7 @@
 
 use std::fs;
 
-use nix::errno::Errno;
 use ozone_tests::s3::S3;
-use ozone_tests::shell::errno;
 use ozone_tests::{Cluster, ClusterOptions, ozone_fs};
 
 #[test]
@@ -55,26 +53,6 @@ fn link_info_matches_apache_ozone() {
             .contains("BUCKET_NOT_FOUND")
     );
     cluster.sh(&format!("bucket info {vol}/source"));
-}
-
-#[test]
-fn a_link_cycle_is_detected_on_use() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
-    cluster.sh("volume create vol");
-    for (source, link) in [("one", "two"), ("two", "three"), ("three", "one")] {
-        cluster.sh(&format!("bucket link vol/{source} vol/{link}"));
-    }
-    let check = |cluster: &Cluster| {
-        let text = cluster.sh_refused("key list vol/two");
-        assert!(text.contains("DETECTED_LOOP_IN_BUCKET_LINKS"), "{text}");
-        let found = fs::read_dir(cluster.mountpoint().join("vol/two"));
-        assert_eq!(errno(found), Errno::ELOOP);
-        cluster.sh("bucket info vol/two");
-    };
-    check(&cluster);
-    cluster.kill9();
-    cluster.restart();
-    check(&cluster);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::time::Duration;
 
-use ozone_tests::content::{files_containing, write_durably};
+use ozone_tests::content::files_containing;
 use ozone_tests::s3::S3;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
@@ -74,20 +74,6 @@ pub(crate) fn assert_content(cluster: &Cluster, s3: &S3, key: &str, content: &[u
     let range = [("range", &*format!("bytes={from}-"))];
     let part = s3.call_with_headers(("GET", &format!("/{key}"), &[]), &range, b"");
     assert!(part.body == content[from..], "a range of {key}");
-}
-
-#[test]
-fn long_streams_are_stored_as_ciphertext() {
-    let (cluster, _) = start(1, "fso");
-    let path = cluster.mountpoint().join("s3v/gdpr/stream");
-    let content = text("stream", 48 * MIB);
-    write_durably(&path, &content).unwrap();
-    put(&cluster, "gdpr/one-block", &content[..2 * MIB]);
-
-    assert!(fs::read(&path).unwrap() == content);
-    assert!(fs::read(path.with_file_name("one-block")).unwrap() == content[..2 * MIB]);
-
-    assert!(!datanodes_hold(&cluster, MARKER));
 }
 
 #[test]

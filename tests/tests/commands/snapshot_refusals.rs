@@ -4,10 +4,10 @@ use std::fs;
 
 use nix::errno::Errno;
 use ozone_tests::content::write_durably;
+use ozone_tests::ozone_fs;
 use ozone_tests::s3::S3;
 use ozone_tests::shared::Bucket;
 use ozone_tests::shell::errno;
-use ozone_tests::{Cluster, ClusterOptions, ozone_fs};
 
 #[test]
 fn a_duplicate_snapshot_name_is_refused() {
@@ -153,29 +153,4 @@ fn s3_cannot_delete_a_bucket_with_snapshots() {
     assert_eq!(response.code(), "BucketNotEmpty", "{}", response.text);
     cluster.sh(&format!("snapshot delete s3v/{kept} name"));
     assert_eq!(s3.call("DELETE", &format!("/{kept}"), b"").status, 204);
-}
-
-#[test]
-fn the_snapshot_limit_is_enforced() {
-    let mut cluster = Cluster::start(ClusterOptions {
-        sets: vec!["ozone.om.fs.snapshot.max.limit=2".to_owned()],
-        ..ClusterOptions::default()
-    });
-    cluster.bucket("vol", "one");
-    cluster.bucket("vol", "two");
-    cluster.sh("snapshot create vol/one first");
-    cluster.sh("snapshot create vol/one second");
-    // Each bucket has its own limit.
-    cluster.sh("snapshot create vol/two first");
-    cluster.kill9();
-    cluster.restart();
-    let stderr = cluster.sh_refused("snapshot create vol/one third");
-    assert!(
-        stderr.starts_with("INVALID_SNAPSHOT_ERROR there are 2 snapshots")
-            && stderr.contains("ozone.om.fs.snapshot.max.limit"),
-        "{stderr}"
-    );
-    cluster.sh("snapshot delete vol/one second");
-    cluster.sh("snapshot create vol/one third");
-    cluster.sh_refused("snapshot create vol/one fourth");
 }

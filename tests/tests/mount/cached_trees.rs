@@ -1,7 +1,7 @@
 //! Listings, lookups and opens that the mount serves from its memory, and the limit of that memory.
 
 use std::fs::{self, File};
-use std::io::{ErrorKind, Read, Write};
+use std::io::{ErrorKind, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -64,7 +64,7 @@ fn a_cached_name_of_a_snapshot_ends_with_its_deletion_or_renaming() {
 }
 
 /// Opens `path` until that needs no request.
-fn open_locally(cluster: &Cluster, path: &Path) -> File {
+pub(crate) fn open_locally(cluster: &Cluster, path: &Path) -> File {
     wait_for(TIMEOUT, || {
         let before = cluster.om_requests("Open");
         let file = File::open(path).unwrap();
@@ -73,23 +73,6 @@ fn open_locally(cluster: &Cluster, path: &Path) -> File {
             false => Err("the open was sent to the OM".to_owned()),
         }
     })
-}
-
-#[test]
-fn a_file_that_was_opened_locally_outlives_its_deletion_by_another_client() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
-    fs::write(bucket.join("file"), "content").unwrap();
-    // A mount that only reads gets the delegation too.
-    cluster.stop();
-    cluster.restart();
-    let mut file = open_locally(&cluster, &bucket.join("file"));
-    cluster.sh("key delete /vol/bucket/file");
-    // Regaining the delegation takes long enough for the OM to release a file that it thinks closed.
-    cluster.await_delegation(&bucket);
-    let mut found = String::new();
-    file.read_to_string(&mut found).unwrap();
-    assert_eq!(found, "content");
 }
 
 #[test]

@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 
 use ozone_tests::cluster::{EVICTION_MESSAGE, SecondMount};
 use ozone_tests::content::write_durably;
-use ozone_tests::ports::free_ports;
-use ozone_tests::{Cluster, ClusterOptions, metrics};
+use ozone_tests::{Cluster, ClusterOptions};
 
 /// One bucket on two mounts.
 pub(crate) struct TwoMounts {
@@ -23,7 +22,7 @@ pub(crate) fn setup() -> TwoMounts {
 }
 
 /// The options are those of the second mount.
-fn setup_on(cluster: Cluster, options: &str) -> TwoMounts {
+pub(crate) fn setup_on(cluster: Cluster, options: &str) -> TwoMounts {
     let vol = cluster.volume();
     let here = cluster.bucket(&vol, "bucket");
     let second = cluster.mount_again_with(options);
@@ -109,34 +108,6 @@ fn cli_changes_are_immediately_visible_on_mounts() {
         let deleted = mounts.cluster.ozone(&["sh", "key", "delete", &key]);
         assert!(deleted.status.success(), "{deleted:?}");
     }
-}
-
-#[test]
-fn concurrent_creates_in_one_directory_do_not_wait_for_lease_expiry() {
-    const FILES: usize = 200;
-    let port = free_ports(1)[0];
-    let mounts = setup_on(Cluster::shared(), &format!("metrics=127.0.0.1:{port}"));
-    // A mount has waited for the end of a lease in its kernel, or the OM has given up the leases of a mount.
-    let expiries = || {
-        let waits = [mounts.cluster.om_http(), port]
-            .map(|port| metrics::sum(port, "fs_dentry_expiry_waits_total", &[]));
-        waits.iter().sum::<u64>() + mounts.cluster.metric_sum("om_cache_resets_total")
-    };
-    let before = expiries();
-    let create = |dir: &Path, prefix: &str| {
-        for n in 0..FILES {
-            fs::write(dir.join(format!("{prefix}{n}")), b"x").unwrap();
-        }
-    };
-    std::thread::scope(|scope| {
-        scope.spawn(|| create(&mounts.here, "here"));
-        scope.spawn(|| create(&mounts.there, "there"));
-    });
-    // If each conflict waited for a lease to expire, there would be one for each file. A stall of the machine causes a few.
-    let expired = expiries() - before;
-    assert!(expired < FILES as u64 / 2, "{expired} leases have expired");
-    assert_eq!(names(&mounts.here).len(), 2 * FILES);
-    assert_eq!(names(&mounts.there).len(), 2 * FILES);
 }
 
 #[test]

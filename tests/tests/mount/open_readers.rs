@@ -12,7 +12,7 @@ use ozone_tests::shell::run;
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, content, corrupt};
 
-const SIZE: usize = 3 << 20;
+pub(crate) const SIZE: usize = 3 << 20;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Borrows a cluster with one replica. Returns it with a bucket.
@@ -271,29 +271,4 @@ fn a_reader_sees_a_copied_range() {
     assert_same(&read_all(&reader), &bytes);
     target.write_all_at(b"changed", 0).unwrap();
     assert_same(&read_all(&source), &bytes);
-}
-
-#[test]
-fn writes_to_a_shared_block_are_visible_and_corrupt_no_replica() {
-    let cluster = Cluster::start(ClusterOptions {
-        datanodes: 3,
-        ..ClusterOptions::single_replica()
-    });
-    let bucket = cluster.bucket("vol", "bucket");
-    let second = cluster.mount_again();
-    let there = second.path().join("vol/bucket/f");
-    let mut bytes = content::bytes(13, SIZE);
-    let writer = content::write_unsplit(&there, &bytes).unwrap();
-    let path = bucket.join("f");
-    assert_same(&fs::read(&path).unwrap(), &bytes);
-    let reader = open_cached(&path);
-    for round in 1..6u8 {
-        writer.write_all_at(&[round; 300_000], 777).unwrap();
-        writer.sync_all().unwrap();
-        bytes[777..300_777].fill(round);
-        assert_same(&read_all(&reader), &bytes);
-    }
-    drop((reader, writer));
-    assert_same(&fs::read(&path).unwrap(), &bytes);
-    assert_same(&fs::read(&there).unwrap(), &bytes);
 }

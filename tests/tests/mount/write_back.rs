@@ -6,18 +6,17 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::fcntl::{RenameFlags, renameat2};
-use ozone_tests::cluster::{EVICTION_MESSAGE, EVICTION_TIMEOUT};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn content(n: usize) -> String {
     format!("content of {n}")
 }
 
 /// Creates a directory of small files, without fsync.
-fn populate(dir: &Path, files: usize) {
+pub(crate) fn populate(dir: &Path, files: usize) {
     fs::create_dir(dir).unwrap();
     write_files(dir, files);
 }
@@ -65,46 +64,6 @@ fn buffered_changes_are_immediately_visible_to_other_clients() {
         let out = cluster.ozone(&["sh", "key", "cat", &format!("/{vol}/bucket/{key}")]);
         assert_eq!(String::from_utf8_lossy(&out.stdout), content(round));
     }
-}
-
-#[test]
-fn closed_files_are_committed_in_the_background() {
-    let mut cluster = Cluster::start(ClusterOptions::default());
-    let bucket = cluster.bucket("vol", "bucket");
-    cluster.await_delegation(&bucket);
-    let uncommitted = || cluster.metric("fs_dirty_bytes", &[]);
-    // Write files until one is observed buffered. On a stalled machine, a file may be committed before the metric is
-    // read.
-    let mut files = 0;
-    wait_for(COMMIT_TIMEOUT, || {
-        fs::write(bucket.join(files.to_string()), content(files)).unwrap();
-        files += 1;
-        match uncommitted() {
-            0 => Err(format!("none of {files} files was seen buffered")),
-            _ => Ok(()),
-        }
-    });
-    wait_for(COMMIT_TIMEOUT, || match uncommitted() {
-        0 => Ok(()),
-        bytes => Err(format!("{bytes} bytes are not committed")),
-    });
-    cluster.kill9();
-    cluster.restart();
-    check(&bucket, files);
-}
-
-#[test]
-fn buffered_creates_survive_a_pause_of_the_whole_cluster() {
-    let cluster = Cluster::start(ClusterOptions::default().evicting_after(EVICTION_TIMEOUT));
-    let bucket = cluster.bucket("vol", "bucket");
-    cluster.await_delegation(&bucket);
-    populate(&bucket.join("dir"), 200);
-    cluster.pause(EVICTION_TIMEOUT + Duration::from_secs(2));
-    // The command is a rival, but the pause of the OM does not count as silence.
-    let key = cluster.sh("key cat vol/bucket/dir/199");
-    assert_eq!(key, content(199));
-    check(&bucket.join("dir"), 200);
-    assert!(!cluster.log().contains(EVICTION_MESSAGE));
 }
 
 #[test]

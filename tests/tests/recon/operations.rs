@@ -1,8 +1,6 @@
 //! The console, gateways and mounts as an operator watches them, before and during an outage.
 
 use nix::sys::signal::Signal;
-use nix::sys::statvfs::statvfs;
-use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::ports::free_ports;
 use ozone_tests::s3::Gateway;
 use ozone_tests::wait::wait_for;
@@ -10,7 +8,7 @@ use ozone_tests::webhdfs::HttpFs;
 use ozone_tests::{Daemon, DaemonOptions, Daemons, http};
 use serde_json::Value;
 
-use crate::fixture::{Api, TIMEOUT};
+use crate::fixture::TIMEOUT;
 
 pub(crate) fn rows(list: &Value) -> &[Value] {
     list.as_array().unwrap()
@@ -20,42 +18,6 @@ pub(crate) fn await_health(port: u16, wanted: u16) {
     wait_for(TIMEOUT, || {
         let (status, text) = http::get(port, "/health")?;
         (status == wanted).then_some(()).ok_or(text)
-    });
-}
-
-#[test]
-fn the_console_has_replicas_percentiles_and_the_free_space_of_df() {
-    let mut daemons = Daemons::start(DaemonOptions::default());
-    daemons.start_one(Daemon::Recon);
-    let (api, bucket) = (Api::of_daemons(&daemons), daemons.bucket("vol", "bucket"));
-    write_durably(&bucket.join("file"), &bytes(1, 1 << 20)).unwrap();
-    let datanodes = api.until("datanodes", |it| rows(&it["datanodes"]).len() == 3);
-    api.until("containers", |page| {
-        rows(&page["data"]["containers"]).iter().any(|container| {
-            let has_replica = |node: &Value| {
-                rows(&container["replicas"])
-                    .iter()
-                    .any(|it| it["datanodeAddress"] == node["address"])
-            };
-            rows(&datanodes["datanodes"])
-                .iter()
-                .filter(|node| has_replica(node))
-                .count()
-                == 3
-        })
-    });
-    api.until("accounting", |space| {
-        let df = statvfs(&bucket).unwrap();
-        let available = df.blocks_available() * df.fragment_size();
-        space["usable"]
-            .as_u64()
-            .is_some_and(|usable| usable.abs_diff(available) < available / 20)
-    });
-    api.until("live", |live| {
-        write_durably(&bucket.join("small"), b"text").unwrap();
-        let [median, high] =
-            ["p50LatencyMs", "p99LatencyMs"].map(|name| live["rates"]["total"][name].as_f64());
-        median > Some(0.0) && median < high
     });
 }
 

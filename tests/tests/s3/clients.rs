@@ -21,9 +21,3 @@ fn boto3_puts_reads_and_deletes_keys() {
     let (_cluster, s3) = shared(ClusterOptions::with_fso_buckets());
     s3.script("objects.py");
 }
-
-#[test]
-fn boto3_uploads_in_parts() {
-    let (_cluster, s3) = shared(ClusterOptions::default());
-    s3.script("multipart.py");
-}

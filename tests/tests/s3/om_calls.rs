@@ -20,10 +20,10 @@ const CALLS: [&str; 11] = [
     "InfoBucket",
     "AllocateBlocks",
 ];
-const TIMES: u64 = 20;
+pub(crate) const TIMES: u64 = 20;
 
 /// Runs `work` `TIMES` times, and counts the OM calls by type.
-fn calls(cluster: &Cluster, work: impl Fn(u64)) -> BTreeMap<&'static str, u64> {
+pub(crate) fn calls(cluster: &Cluster, work: impl Fn(u64)) -> BTreeMap<&'static str, u64> {
     let count = || CALLS.map(|call| cluster.om_requests(call));
     let before = count();
     (0..TIMES).for_each(work);
@@ -49,27 +49,4 @@ fn a_small_object_costs_one_call_per_put_and_get() {
         });
         assert_eq!(got, BTreeMap::from([("ReadKey", TIMES)]));
     }
-}
-
-#[test]
-fn a_block_object_costs_two_calls_per_put_and_one_per_get() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let s3 = S3::of(&cluster, "bilbo");
-    assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
-    let content = vec![7; 100 << 10];
-    let path = |n: u64| format!("/bucket/{n}");
-    let mut put = calls(&cluster, |n| {
-        assert_eq!(s3.call("PUT", &path(n), &content).status, 200);
-    });
-    let blocks = put.remove("AllocateBlocks").unwrap();
-    assert!(
-        blocks <= TIMES / 4,
-        "{blocks} allocations of {TIMES} blocks"
-    );
-    let wanted = BTreeMap::from([("InfoBucket", TIMES), ("PutKey", TIMES)]);
-    assert_eq!(put, wanted);
-    let got = calls(&cluster, |n| {
-        assert!(s3.call("GET", &path(n), b"").body == content);
-    });
-    assert_eq!(got, BTreeMap::from([("ReadKey", TIMES)]));
 }

@@ -1,22 +1,19 @@
 //! A client can tell whether a request took effect before it retries.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
-use nix::unistd::Pid;
 use ozone_tests::content::bytes;
-use ozone_tests::s3::{Gateway, Request, S3};
-use ozone_tests::signal::kill;
+use ozone_tests::s3::{Request, S3};
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
+use ozone_tests::{Cluster, ClusterOptions};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A PUT with `Expect: 100-continue`, whose body is sent separately.
 pub(crate) struct Put {
-    stream: BufReader<TcpStream>,
+    pub(crate) stream: BufReader<TcpStream>,
     body: Vec<u8>,
 }
 
@@ -64,32 +61,6 @@ impl Put {
         let body = std::mem::take(&mut self.body);
         self.stream.get_mut().write_all(&body).unwrap();
     }
-}
-
-#[test]
-fn shutdown_completes_fully_received_requests() {
-    let mut daemons = Daemons::new(DaemonOptions::default());
-    daemons.start_servers();
-    let mut gateway = Gateway::start(&daemons, "bilbo");
-    let s3 = gateway.s3.clone();
-    assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
-    let mut put = Put::begin(&s3, "/bucket/key", &[], b"hello");
-    let mut unsent = Put::begin(&s3, "/bucket/unsent", &[], b"hello");
-    let om = Pid::from_raw(i32::try_from(daemons.pid(Daemon::Om)).unwrap());
-    kill(om, Signal::SIGSTOP).unwrap();
-    put.finish();
-    gateway.signal(Signal::SIGTERM);
-    // The gateway drops requests whose body has not arrived.
-    let mut rest = Vec::new();
-    let _ = unsent.stream.read_to_end(&mut rest);
-    assert!(rest.is_empty(), "{}", String::from_utf8_lossy(&rest));
-    assert!(!gateway.listens());
-    kill(om, Signal::SIGCONT).unwrap();
-    assert_eq!(put.line(), "HTTP/1.1 200 OK");
-    assert!(gateway.child.wait().unwrap().success());
-    let next = Gateway::start(&daemons, "bilbo");
-    assert_eq!(next.s3.call("GET", "/bucket/key", b"").body, b"hello");
-    assert_eq!(next.s3.call("GET", "/bucket/unsent", b"").status, 404);
 }
 
 /// Announces a document that is larger than the gateway's memory, and pauses once the gateway asks for it.

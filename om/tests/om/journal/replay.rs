@@ -268,21 +268,6 @@ pub(crate) fn replay(is_object_store: bool, versioning: &[bool]) -> Vec<Operatio
 }
 
 #[test]
-fn the_journal_of_random_changes_replays_to_the_tree_of_a_filesystem_bucket() {
-    use Operation::*;
-    assert_eq!(
-        replay(false, &[]),
-        [Create, Write, Delete, Rename, Link, Rights]
-    );
-}
-
-#[test]
-fn the_journal_of_random_changes_replays_to_the_keys_of_an_object_store() {
-    use Operation::*;
-    assert_eq!(replay(true, &[]), [Create, Write, Delete, Rename, Rights]);
-}
-
-#[test]
 fn the_journal_of_a_mirror_replays_to_its_target() {
     for is_object_store in [false, true] {
         let (_dir, mut om) = new_om();

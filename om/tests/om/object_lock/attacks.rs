@@ -9,11 +9,11 @@ use super::*;
 use crate::support::{inline, unlink};
 
 /// The verbs whose attacks alter a version without a lock.
-pub(super) const HARMFUL: &str = "AdvanceRestore ApplyLifecycle Batch Commit CommitKeyRequest CompleteMultiPartUploadRequest Concat CopyKey \
+pub(crate) const HARMFUL: &str = "AdvanceRestore ApplyLifecycle Batch Commit CommitKeyRequest CompleteMultiPartUploadRequest Concat CopyKey \
     CopyKeyPage CopyRange DeleteKeyRequest DeleteObjects Link PutKey Rename RenameKeyRequest SetAttr SetObjectLock Unlink";
 
 /// The verbs without an attack.
-pub(super) const EXEMPT: &[&str] = &[
+pub(crate) const EXEMPT: &[&str] = &[
     // They name no stored file.
     "AbortMultiPartUploadRequest AllocateBlockRequest AllocateBlocks CommitMultiPartUploadRequest InitiateMultiPartUploadRequest",
     "CancelDelegationToken GetDelegationToken RenewDelegationToken VerifyDelegationToken RefetchSecretKey ManageKeys StoreNamedKey",
@@ -87,7 +87,7 @@ fn on_snapshots() -> Vec<Body> {
 }
 
 impl Vault {
-    pub(super) fn attacks(&mut self) -> Vec<Body> {
+    pub(crate) fn attacks(&mut self) -> Vec<Body> {
         let mut all = self.on_inode();
         all.extend(self.on_names());
         for key in [self.address.as_str(), KEY, "top/dir", "top"] {

@@ -1,9 +1,7 @@
 //! No verb of the registry alters a locked version, whatever the wall clock shows.
 
-mod attacks;
+pub(crate) mod attacks;
 mod restore;
-
-use std::collections::BTreeSet;
 
 use ozone_kv::Keys;
 use ozone_model::Redundancy;
@@ -21,28 +19,28 @@ use crate::object_store::object_store;
 use crate::objects::{args, delete, put};
 use crate::support::{Om, extent, inline};
 
-const DAY_MS: u64 = 86_400_000;
+pub(crate) const DAY_MS: u64 = 86_400_000;
 const KEY: &str = "top/dir/file";
 /// The wall clock has jumped far beyond the retention of 30 days.
-const JUMPED: Moment = Moment {
+pub(crate) const JUMPED: Moment = Moment {
     wall_ms: 366 * DAY_MS,
     uptime_ms: DAY_MS,
 };
-const ENDED: Moment = Moment {
+pub(crate) const ENDED: Moment = Moment {
     wall_ms: 30 * DAY_MS,
     uptime_ms: 30 * DAY_MS,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Place {
+pub(crate) enum Place {
     Filesystem,
     Current,
     Noncurrent,
 }
 
 /// A bucket in which [`KEY`] is under a compliance lock.
-struct Vault {
-    om: Om,
+pub(crate) struct Vault {
+    pub(crate) om: Om,
     root: DirRef,
     session: u64,
     file: InodeRef,
@@ -80,12 +78,12 @@ fn retain(key: &str, mode: RetentionMode, until_ms: u64) -> Body {
     })
 }
 
-fn verb_of(body: &Body) -> String {
+pub(crate) fn verb_of(body: &Body) -> String {
     format!("{body:?}").split('(').next().unwrap().to_owned()
 }
 
 impl Vault {
-    fn new(place: Place) -> Self {
+    pub(crate) fn new(place: Place) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut om = Om::open(dir.path());
         om.default_replication = Some("THREE".parse::<Redundancy>().unwrap().into());
@@ -140,7 +138,7 @@ impl Vault {
     }
 
     /// Root sends the request, and bypasses governance.
-    fn request(&self, body: Body, now: Moment) -> OmRequest {
+    pub(crate) fn request(&self, body: Body, now: Moment) -> OmRequest {
         OmRequest {
             context: Some(CallContext {
                 session: Some(self.session),
@@ -159,7 +157,7 @@ impl Vault {
     }
 
     /// Describes the locked version as it would be after `attack`. The vault does not change.
-    fn after(&self, attack: Option<&Body>, now: Moment) -> Option<String> {
+    pub(crate) fn after(&self, attack: Option<&Body>, now: Moment) -> Option<String> {
         let store = self.om.state.store().unwrap();
         let mut rows = store.overlay();
         let command = CommandContext {
@@ -226,64 +224,6 @@ pub(crate) fn find(om: &Om, root: &DirRef, key: &str) -> (InodeRef, InodeRow) {
         },
         found.row,
     )
-}
-
-#[test]
-fn no_verb_alters_a_version_under_a_compliance_lock() {
-    let (mut tried, mut harmful) = (BTreeSet::new(), BTreeSet::new());
-    let places = [Place::Filesystem, Place::Current, Place::Noncurrent];
-    let groups = [Vault::attacks, Vault::restore_attacks];
-    for (place, group) in places
-        .into_iter()
-        .flat_map(|place| groups.map(|group| (place, group)))
-    {
-        let mut vault = Vault::new(place);
-        let attacks = group(&mut vault);
-        let intact = vault.after(None, JUMPED);
-        assert!(intact.is_some());
-        for attack in &attacks {
-            for now in [
-                JUMPED,
-                Moment {
-                    wall_ms: DAY_MS,
-                    ..ENDED
-                },
-            ] {
-                assert_eq!(
-                    vault.after(Some(attack), now),
-                    intact,
-                    "{place:?}: {attack:?}"
-                );
-            }
-            tried.insert(verb_of(attack));
-            harmful.extend((vault.after(Some(attack), ENDED) != intact).then(|| verb_of(attack)));
-        }
-        for attack in attacks {
-            vault.om.log(vault.request(attack.clone(), JUMPED)).unwrap();
-            vault.om.purge();
-            assert_eq!(
-                vault.after(None, JUMPED),
-                intact,
-                "{place:?}, in sequence: {attack:?}"
-            );
-        }
-    }
-    // After the retention, the same requests succeed.
-    assert_eq!(Vec::from_iter(harmful).join(" "), attacks::HARMFUL);
-    let registry = include_str!("../../../src/ops/mod.rs");
-    for section in ["    write {\n", "    leader {\n"] {
-        let lines = registry.split_once(section).unwrap().1.lines();
-        for (verb, _) in lines.map_while(|line| line.trim().split_once(" => ")) {
-            let is_exempt = attacks::EXEMPT
-                .iter()
-                .flat_map(|it| it.split(' '))
-                .any(|it| it == verb);
-            assert!(
-                tried.contains(verb) != is_exempt,
-                "add {verb} to either the attacks or the exempt verbs"
-            );
-        }
-    }
 }
 
 /// The test above shows that the attacks cover the registry, and that they succeed at this time without the fence.

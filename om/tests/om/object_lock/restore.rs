@@ -7,7 +7,7 @@ use ozone_proto::restore::*;
 use super::*;
 
 impl Vault {
-    pub(super) fn restore_attacks(&mut self) -> Vec<Body> {
+    pub(crate) fn restore_attacks(&mut self) -> Vec<Body> {
         let (volume, bucket) = (|| "vol".to_owned(), || "bucket".to_owned());
         self.om
             .call(Body::CreateSnapshotRequest(CreateSnapshotRequest {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use ozone_common::disk::{Disk, RealDisk};
-use ozone_kv::{Keys, RowSource};
+use ozone_kv::Keys;
 use ozone_om::state::namespace;
 use ozone_om::store::checkpoints::{self, Defragmenter, Outcome};
 use ozone_om::tables;
@@ -94,44 +94,6 @@ pub(crate) fn snapshot(om: &mut Om, n: usize) -> Duration {
     }));
     assert_eq!(response.status(), Status::Ok);
     started.elapsed()
-}
-
-#[test]
-fn defragmentation_keeps_the_rows_of_the_bucket_and_no_others_under_an_open_reader() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut model = Model::new(dir.path(), 3);
-    while model.om.rows(tables::LINK) == 0 || model.om.rows(tables::DIRECTORY) < 2 {
-        model.step();
-    }
-    let file = model.om.create(model.root, "fragmented", InodeKind::File);
-    let extents = || (0..40).map(|n| inline(n * 10, b"data")).collect();
-    model.om.commit(&file, model.session, extents());
-    let mut own = model.om.dump();
-    let other = other_bucket(&mut model.om, model.root);
-    let foreign = model.om.create(other, "foreign", InodeKind::File);
-    model.om.commit(&foreign, model.session, extents());
-    snapshot(&mut model.om, 0);
-    let row = all_snapshots(&model.om).pop().unwrap();
-    let store = model.om.state.store().unwrap();
-    let reader = model.om.state.checkpoints.open(&row, &*store).unwrap();
-    assert!(tables::BLOCK_REF.any(&reader, &Keys::all()).is_err());
-    defragment_all(&model.om);
-    // The first location is that of the bucket in its volume.
-    own.get_mut(tables::LOCATION.name()).unwrap().remove(0);
-    for table in [
-        tables::BUCKET.spec(),
-        tables::DIRECTORY.spec(),
-        tables::DIRECTORY_ID.spec(),
-        tables::FILE.spec(),
-        tables::INODE.spec(),
-        tables::LINK.spec(),
-        tables::LOCATION.spec(),
-        tables::EXTENT.spec(),
-        tables::INLINE.spec(),
-    ] {
-        let rows = reader.scan_raw(table, b"", None, usize::MAX).unwrap();
-        assert!(!rows.is_empty() && rows == own[table.name], "{table:?}");
-    }
 }
 
 #[test]

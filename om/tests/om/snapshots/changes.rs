@@ -9,7 +9,6 @@ use ozone_proto::namespace::{DirRef, InodeKind, TreeEntry};
 
 use super::model::Model;
 use super::oracle::{Tree, tree};
-use crate::old_rows;
 use crate::support::{id, unlink};
 
 fn check(comparison: &Comparison<'_>, limit: usize) {
@@ -104,26 +103,4 @@ fn a_temporary_file_changes_the_times_of_its_directory() {
     model.om.call(unlink(inner, "temporary", false, None));
     assert_ne!(model.live(), before);
     check_all(&model, 1);
-}
-
-#[test]
-fn long_runs_and_too_many_runs_of_the_log_are_compared_in_full() {
-    for (is_old, files) in [(false, 600), (true, 4100)] {
-        let dir = tempfile::tempdir().unwrap();
-        let mut model = Model::new(dir.path(), 1);
-        for name in ["kept", "gone", "0"] {
-            model.om.create(model.root, name, InodeKind::File);
-        }
-        model.snapshot();
-        for name in ["gone", "0"] {
-            model.om.call(unlink(model.root, name, false, None));
-        }
-        for n in 0..files {
-            model.om.create(model.root, &n.to_string(), InodeKind::File);
-        }
-        if is_old {
-            old_rows::split_change_log(&model.om);
-        }
-        check_all(&model, 500);
-    }
 }

@@ -8,30 +8,8 @@ use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_raft::StateMachine;
 
-use super::ageing::complete_copy;
 use super::model::Model;
 use crate::support::{Om, extent, id, unlink};
-
-#[test]
-fn a_raft_checkpoint_includes_the_snapshots() {
-    let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let mut model = Model::new(one.path(), 99);
-    (0..60).for_each(|_| model.step());
-    model.snapshot();
-    (0..30).for_each(|_| model.step());
-    let copy = tempfile::tempdir().unwrap();
-    model.om.state.checkpoint(copy.path()).unwrap();
-    let pinned = model.om.state.pin(copy.path()).unwrap();
-    complete_copy(&*pinned, copy.path());
-    let other = Om::open(two.path());
-    other.state.restore(copy.path()).unwrap();
-    model.om = Om {
-        log: model.om.log.clone(),
-        ..other
-    };
-    model.check_snapshots();
-    model.check_blocks();
-}
 
 #[test]
 fn an_interrupted_checkpoint_is_completed_at_startup() {

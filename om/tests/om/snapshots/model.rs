@@ -17,7 +17,7 @@ use crate::support::{Om, extent, rename, unlink};
 pub(crate) struct Model {
     pub(crate) om: Om,
     pub(crate) root: DirRef,
-    pub(super) session: u64,
+    pub(crate) session: u64,
     random: u64,
     pub(super) next_block: u64,
     next_name: u64,

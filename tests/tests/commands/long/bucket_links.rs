@@ -81,3 +81,23 @@ fn a_link_resolves_to_its_source_in_every_interface() {
         assert!(!mount.join("s3v/link").exists());
     }
 }
+
+#[test]
+fn a_link_cycle_is_detected_on_use() {
+    let mut cluster = Cluster::start(ClusterOptions::default());
+    cluster.sh("volume create vol");
+    for (source, link) in [("one", "two"), ("two", "three"), ("three", "one")] {
+        cluster.sh(&format!("bucket link vol/{source} vol/{link}"));
+    }
+    let check = |cluster: &Cluster| {
+        let text = cluster.sh_refused("key list vol/two");
+        assert!(text.contains("DETECTED_LOOP_IN_BUCKET_LINKS"), "{text}");
+        let found = fs::read_dir(cluster.mountpoint().join("vol/two"));
+        assert_eq!(errno(found), Errno::ELOOP);
+        cluster.sh("bucket info vol/two");
+    };
+    check(&cluster);
+    cluster.kill9();
+    cluster.restart();
+    check(&cluster);
+}

@@ -1,6 +1,7 @@
 //! The long tests of [`crate::gdpr`].
 
-use std::fs::{self, File};
+use std::fs;
+use std::fs::File;
 use std::os::unix::fs::FileExt;
 
 use ozone_tests::Cluster;
@@ -154,4 +155,18 @@ fn a_copy_follows_the_rule_of_its_destination() {
     );
     let joined = [&content, &content[7..100_000]].concat();
     assert_content(&cluster, &s3, &format!("{gdpr}/parts"), &joined);
+}
+
+#[test]
+fn long_streams_are_stored_as_ciphertext() {
+    let (cluster, _) = start(1, "fso");
+    let path = cluster.mountpoint().join("s3v/gdpr/stream");
+    let content = text("stream", 48 * MIB);
+    write_durably(&path, &content).unwrap();
+    put(&cluster, "gdpr/one-block", &content[..2 * MIB]);
+
+    assert!(fs::read(&path).unwrap() == content);
+    assert!(fs::read(path.with_file_name("one-block")).unwrap() == content[..2 * MIB]);
+
+    assert!(!datanodes_hold(&cluster, MARKER));
 }

@@ -82,41 +82,6 @@ fn a_private_directory_hides_its_keys_from_listings_and_snapshots() {
 }
 
 #[test]
-fn neither_a_shared_path_nor_a_parent_directory_gives_rights_on_the_keys_of_others() {
-    let secure = Secure::shared();
-    let vol = create_bucket(&secure);
-    secure.ok(
-        OWNER,
-        &format!("sh bucket addacl -a user:{OTHER}:c {vol}/bucket"),
-    );
-    secure.ok(
-        OTHER,
-        &format!("sh key put {vol}/bucket/home/other/first input"),
-    );
-    secure.ok(
-        OWNER,
-        &format!("sh key put {vol}/bucket/home/owner/key input"),
-    );
-    assert!(!secure.may(OTHER, &format!("sh key delete {vol}/bucket/home/owner/key")));
-    assert!(!secure.may(
-        OTHER,
-        &format!("fs -rm -r -skipTrash /{vol}/bucket/home/owner")
-    ));
-    assert!(secure.may(
-        OTHER,
-        &format!("fs -rm -r -skipTrash /{vol}/bucket/home/other")
-    ));
-
-    assert!(secure.may_in_mount(OTHER, &format!("mkdir -m 777 {vol}/bucket/trap")));
-    assert!(secure.may_in_mount(
-        OWNER,
-        &format!("mkdir -m 700 {vol}/bucket/trap/private && echo > {vol}/bucket/trap/private/key")
-    ));
-    assert!(!secure.may(OTHER, &format!("fs -rm -r -skipTrash /{vol}/bucket/trap")));
-    secure.ok(OWNER, &format!("sh key cat {vol}/bucket/trap/private/key"));
-}
-
-#[test]
 fn a_deny_holds_under_other_spellings_and_names_of_a_key() {
     let secure = Secure::shared();
     let vol = create_bucket(&secure);
@@ -140,23 +105,6 @@ fn a_deny_holds_under_other_spellings_and_names_of_a_key() {
         assert!(!secure.may(OTHER, &format!("sh key {line}")), "{line}");
     }
     secure.ok(OTHER, &format!("sh key rename {vol}/bucket free moved"));
-}
-
-#[test]
-fn publishing_and_unpublishing_leaves_the_other_entries() {
-    let secure = Secure::shared();
-    let vol = create_bucket(&secure);
-    secure.ok(OWNER, &format!("sh key put {vol}/bucket/key input"));
-    let acl = || secure.ok(OWNER, &format!("sh key getacl {vol}/bucket/key"));
-    let before = acl();
-    for entry in ["world::r", "anonymous::r"] {
-        secure.ok(OWNER, &format!("sh key addacl -a {entry} {vol}/bucket/key"));
-        secure.ok(
-            OWNER,
-            &format!("sh key removeacl -a {entry} {vol}/bucket/key"),
-        );
-        assert_eq!(acl(), before, "{entry}");
-    }
 }
 
 #[test]

@@ -118,33 +118,6 @@ fn a_reader_cannot_change_an_object_that_another_user_is_uploading() {
 }
 
 #[test]
-fn policies_and_prefix_acls_hold_on_a_shared_mount() {
-    let checked = Checked::new(Secure::shared());
-    let secure = &checked.secure;
-    let vol = secure.cluster.volume();
-    assert!(checked.may(MEMBER, "cat tree/dir/key"));
-    let deny = format!(
-        r#"{{"Statement": [{{"Sid": "Closed", "Effect": "Deny", "Principal": {{"AWS": "{MEMBER}"}},
-            "Action": "s3:GetObject", "Resource": "arn:aws:s3:::tree/dir/*"}}]}}"#
-    );
-    fs::write(secure.cluster.scratch().join("policy"), deny).unwrap();
-    secure.ok(OWNER, &format!("s3 setpolicy {vol}/tree policy"));
-    checked.refused(MEMBER, "cat tree/dir/key");
-    secure.await_audit(&[MEMBER, "statement Closed of the bucket policy denies it"]);
-
-    checked.refused(MEMBER, "echo mine >tree/dir/new");
-    secure.ok(
-        OWNER,
-        &format!("sh prefix addacl -a user:{MEMBER}:c {vol}/tree/dir/"),
-    );
-    assert!(checked.may(MEMBER, "echo mine >tree/dir/new"));
-    assert_eq!(
-        secure.ok(OWNER, &format!("sh key cat {vol}/tree/dir/new")),
-        "mine\n"
-    );
-}
-
-#[test]
 fn a_mount_does_not_leave_the_check_to_an_om_that_makes_none() {
     let cluster = Cluster::shared();
     let dir = tempfile::tempdir().unwrap();

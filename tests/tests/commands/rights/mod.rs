@@ -4,15 +4,15 @@ pub(crate) mod acls;
 pub(crate) mod checked_mount;
 mod directories;
 mod guards;
-mod history;
+pub(crate) mod history;
 pub(crate) mod kerberos;
 pub(crate) mod listings;
 mod named_keys;
 mod people;
 mod restores;
 mod s3_users;
-mod trash;
-mod user_database;
+pub(crate) mod trash;
+pub(crate) mod user_database;
 mod user_mount;
 mod users;
 
@@ -322,20 +322,4 @@ fn an_upload_has_the_rights_that_a_mount_has_just_given() {
     fs::File::open(&dir).unwrap().sync_all().unwrap();
     fs::set_permissions(&dir, Permissions::from_mode(0o777)).unwrap();
     assert_eq!(s3.call("PUT", "/bucket/inbox/key", &content).status, 200);
-}
-
-#[test]
-fn policies_grants_and_temporary_keys_work_with_boto3() {
-    let mut options = ClusterOptions::with_fso_buckets();
-    options
-        .sets
-        .push("ozone.s3g.trusted.proxies=127.0.0.2".into());
-    let secure = Secure::start_with(options, Login::Certificate);
-    let other = secure.s3(OTHER);
-    let owner = secure.s3(OWNER);
-    assert_eq!(owner.call("PUT", "/first", b"").status, 200);
-    secure.ok(OWNER, "sh bucket create --layout OBJECT_STORE s3v/history");
-    owner.script_with("access.py", &[OTHER, &other.secret]);
-    secure.await_audit(&[OTHER, "statement NoDrafts of the bucket policy denies it"]);
-    secure.await_audit(&["S3GAudit", "198.51.100.1"]);
 }

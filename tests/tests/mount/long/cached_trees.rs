@@ -1,8 +1,9 @@
 //! The long tests of [`crate::cached_trees`].
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::Write;
+use std::fs;
+use std::fs::File;
+use std::io::{Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Instant;
@@ -14,7 +15,7 @@ use ozone_tests::memory::{anonymous_kib, peak_kib};
 use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions, shell};
 
-use crate::cached_trees::{TIMEOUT, kernel_prunes};
+use crate::cached_trees::{TIMEOUT, kernel_prunes, open_locally};
 
 fn names(dir: &Path) -> BTreeSet<String> {
     let entries = fs::read_dir(dir).unwrap();
@@ -228,4 +229,21 @@ fn a_mount_evicts_the_inodes_of_a_large_tree() {
             kib => Err(format!("the mount holds {kib} KiB")),
         }
     });
+}
+
+#[test]
+fn a_file_that_was_opened_locally_outlives_its_deletion_by_another_client() {
+    let mut cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    fs::write(bucket.join("file"), "content").unwrap();
+    // A mount that only reads gets the delegation too.
+    cluster.stop();
+    cluster.restart();
+    let mut file = open_locally(&cluster, &bucket.join("file"));
+    cluster.sh("key delete /vol/bucket/file");
+    // Regaining the delegation takes long enough for the OM to release a file that it thinks closed.
+    cluster.await_delegation(&bucket);
+    let mut found = String::new();
+    file.read_to_string(&mut found).unwrap();
+    assert_eq!(found, "content");
 }

@@ -1,15 +1,19 @@
 //! The long tests of [`crate::coherence`].
 
-use std::fs::{self, Permissions};
+use std::fs;
+use std::fs::Permissions;
 use std::io::ErrorKind;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ozone_tests::content::{number, write_durably};
 use ozone_tests::layout::link_count;
+use ozone_tests::ports::free_ports;
 use ozone_tests::wait::SetOnDrop;
+use ozone_tests::{Cluster, metrics};
 
-use crate::coherence::{absent, names, setup};
+use crate::coherence::{absent, names, setup, setup_on};
 
 #[test]
 fn changes_are_immediately_visible_on_a_mount_with_warm_caches() {
@@ -158,4 +162,32 @@ fn an_open_racing_with_unlink_reads_the_whole_file_or_gets_enoent() {
         let read = reader.join().unwrap();
         println!("{read} files were read while they were removed");
     });
+}
+
+#[test]
+fn concurrent_creates_in_one_directory_do_not_wait_for_lease_expiry() {
+    const FILES: usize = 200;
+    let port = free_ports(1)[0];
+    let mounts = setup_on(Cluster::shared(), &format!("metrics=127.0.0.1:{port}"));
+    // A mount has waited for the end of a lease in its kernel, or the OM has given up the leases of a mount.
+    let expiries = || {
+        let waits = [mounts.cluster.om_http(), port]
+            .map(|port| metrics::sum(port, "fs_dentry_expiry_waits_total", &[]));
+        waits.iter().sum::<u64>() + mounts.cluster.metric_sum("om_cache_resets_total")
+    };
+    let before = expiries();
+    let create = |dir: &Path, prefix: &str| {
+        for n in 0..FILES {
+            fs::write(dir.join(format!("{prefix}{n}")), b"x").unwrap();
+        }
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| create(&mounts.here, "here"));
+        scope.spawn(|| create(&mounts.there, "there"));
+    });
+    // If each conflict waited for a lease to expire, there would be one for each file. A stall of the machine causes a few.
+    let expired = expiries() - before;
+    assert!(expired < FILES as u64 / 2, "{expired} leases have expired");
+    assert_eq!(names(&mounts.here).len(), 2 * FILES);
+    assert_eq!(names(&mounts.there).len(), 2 * FILES);
 }

@@ -1,15 +1,17 @@
 //! The long tests of [`crate::open_readers`].
 
-use std::fs::{self, File, OpenOptions};
+use std::fs;
+use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ozone_tests::s3::S3;
 use ozone_tests::wait::SetOnDrop;
-use ozone_tests::{Cluster, ClusterOptions};
+use ozone_tests::{Cluster, ClusterOptions, content};
 
 use crate::open_readers::{
-    assert_same, create_cached, file_on, open_cached, own_single_replica, read_all, single_replica,
+    SIZE, assert_same, create_cached, file_on, open_cached, own_single_replica, read_all,
+    single_replica,
 };
 
 #[test]
@@ -95,4 +97,29 @@ fn concurrent_stats_do_not_hide_writes_from_another_mount() {
             assert_same(&read_all(&reader), &bytes);
         }
     });
+}
+
+#[test]
+fn writes_to_a_shared_block_are_visible_and_corrupt_no_replica() {
+    let cluster = Cluster::start(ClusterOptions {
+        datanodes: 3,
+        ..ClusterOptions::single_replica()
+    });
+    let bucket = cluster.bucket("vol", "bucket");
+    let second = cluster.mount_again();
+    let there = second.path().join("vol/bucket/f");
+    let mut bytes = content::bytes(13, SIZE);
+    let writer = content::write_unsplit(&there, &bytes).unwrap();
+    let path = bucket.join("f");
+    assert_same(&fs::read(&path).unwrap(), &bytes);
+    let reader = open_cached(&path);
+    for round in 1..6u8 {
+        writer.write_all_at(&[round; 300_000], 777).unwrap();
+        writer.sync_all().unwrap();
+        bytes[777..300_777].fill(round);
+        assert_same(&read_all(&reader), &bytes);
+    }
+    drop((reader, writer));
+    assert_same(&fs::read(&path).unwrap(), &bytes);
+    assert_same(&fs::read(&there).unwrap(), &bytes);
 }

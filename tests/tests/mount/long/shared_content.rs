@@ -1,6 +1,6 @@
 //! The long tests of [`crate::shared_content`].
 
-use crate::shared_content::{APPENDS, run};
+use crate::shared_content::{APPENDS, PAUSES, run};
 
 #[test]
 fn appends_from_two_mounts_and_the_command_line_are_whole_and_in_order() {
@@ -45,4 +45,9 @@ fn a_reader_sees_no_zeros_during_concurrent_truncation() {
 #[test]
 fn a_reader_sees_no_zeros_during_a_truncation_on_its_own_mount() {
     run(APPENDS, "local_truncation");
+}
+
+#[test]
+fn a_mount_whose_lease_has_expired_reads_the_current_content_of_an_open_file() {
+    run(PAUSES, "read_after_pause");
 }

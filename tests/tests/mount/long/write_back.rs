@@ -1,6 +1,7 @@
 //! The long tests of [`crate::write_back`].
 
-use std::fs::{self, File};
+use std::fs;
+use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -9,11 +10,14 @@ use std::time::Duration;
 
 use nix::sys::stat::{UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
+use ozone_tests::cluster::{EVICTION_MESSAGE, EVICTION_TIMEOUT};
 use ozone_tests::content::rounds;
+use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
 
 use crate::queued_names::within_requests;
-use crate::write_back::{check, content, write_files};
+use crate::write_back::{COMMIT_TIMEOUT, check, content, populate, write_files};
+
 /// Threads that create files.
 const WRITERS: usize = 4;
 
@@ -150,4 +154,44 @@ fn a_hard_link_keeps_writes_after_the_original_name_is_replaced() {
         let found = fs::read(there.join(format!("link{n}"))).unwrap();
         assert!(found.starts_with(b"late") && found[4..] == old[4..], "{n}");
     }
+}
+
+#[test]
+fn buffered_creates_survive_a_pause_of_the_whole_cluster() {
+    let cluster = Cluster::start(ClusterOptions::default().evicting_after(EVICTION_TIMEOUT));
+    let bucket = cluster.bucket("vol", "bucket");
+    cluster.await_delegation(&bucket);
+    populate(&bucket.join("dir"), 200);
+    cluster.pause(EVICTION_TIMEOUT + Duration::from_secs(2));
+    // The command is a rival, but the pause of the OM does not count as silence.
+    let key = cluster.sh("key cat vol/bucket/dir/199");
+    assert_eq!(key, content(199));
+    check(&bucket.join("dir"), 200);
+    assert!(!cluster.log().contains(EVICTION_MESSAGE));
+}
+
+#[test]
+fn closed_files_are_committed_in_the_background() {
+    let mut cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "bucket");
+    cluster.await_delegation(&bucket);
+    let uncommitted = || cluster.metric("fs_dirty_bytes", &[]);
+    // Write files until one is observed buffered. On a stalled machine, a file may be committed before the metric is
+    // read.
+    let mut files = 0;
+    wait_for(COMMIT_TIMEOUT, || {
+        fs::write(bucket.join(files.to_string()), content(files)).unwrap();
+        files += 1;
+        match uncommitted() {
+            0 => Err(format!("none of {files} files was seen buffered")),
+            _ => Ok(()),
+        }
+    });
+    wait_for(COMMIT_TIMEOUT, || match uncommitted() {
+        0 => Ok(()),
+        bytes => Err(format!("{bytes} bytes are not committed")),
+    });
+    cluster.kill9();
+    cluster.restart();
+    check(&bucket, files);
 }

@@ -9,7 +9,7 @@ use ozone_tests::Cluster;
 use ozone_tests::cluster::binary;
 
 pub(crate) const APPENDS: &str = include_str!("appends.py");
-const PAUSES: &str = include_str!("pauses.py");
+pub(crate) const PAUSES: &str = include_str!("pauses.py");
 
 /// Runs one function of `script`. The script prints requests, one per line, and waits for each reply.
 pub(crate) fn run(script: &str, scenario: &str) {
@@ -40,11 +40,6 @@ pub(crate) fn run(script: &str, scenario: &str) {
 #[test]
 fn a_log_that_another_mount_follows_is_buffered_between_the_reads() {
     run(APPENDS, "followed_log");
-}
-
-#[test]
-fn a_mount_whose_lease_has_expired_reads_the_current_content_of_an_open_file() {
-    run(PAUSES, "read_after_pause");
 }
 
 #[test]

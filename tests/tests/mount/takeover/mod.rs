@@ -89,7 +89,7 @@ impl Fixture {
     }
 
     /// Kills the server, and asserts that no other follows and that the lock on `name` ends.
-    fn assert_crash_ends_mount(&self, name: &str) {
+    pub(crate) fn assert_crash_ends_mount(&self, name: &str) {
         signal(self.mount.pid(), Signal::SIGKILL);
         await_exit(self.mount.guard_pid()).unwrap();
         wait_until("the mount is disconnected", || {
@@ -260,7 +260,7 @@ fn an_upgrade_keeps_buffered_writes() {
 }
 
 /// Returns a mount whose program and log are the files `ozone` and `log` of the scratch directory.
-fn with_installed_program() -> Fixture {
+pub(crate) fn with_installed_program() -> Fixture {
     Fixture::with(|cluster| {
         copy_binary(&cluster.scratch().join("ozone"));
         let mut command = Command::new(cluster.scratch().join("ozone"));
@@ -318,26 +318,6 @@ fn a_crash_or_a_reload_replaces_a_server_that_never_reaches_the_cluster() {
 }
 
 #[test]
-fn a_mount_outlasts_an_installed_program_that_does_not_start() {
-    let fixture = with_installed_program();
-    let (holder, scratch) = (
-        lock_holder(&fixture.here("file")),
-        fixture.cluster.scratch(),
-    );
-    fs::remove_file(scratch.join("ozone")).unwrap();
-    std::os::unix::fs::symlink("/bin/false", scratch.join("ozone")).unwrap();
-    let server = fixture.mount.pid();
-    fixture.mount.signal(Signal::SIGHUP);
-    wait_until("the upgrade fails", || {
-        let log = fs::read_to_string(scratch.join("log")).unwrap();
-        log.contains("the old one continues")
-    });
-    assert_eq!(fixture.mount.pid(), server);
-    fixture.crash();
-    holder.run("write('new') or os.fsync(fd)");
-}
-
-#[test]
 fn the_old_server_continues_if_the_configuration_names_another_cluster() {
     let own = Cluster::shared_with(ClusterOptions::single_replica());
     let other = Cluster::shared();
@@ -376,16 +356,6 @@ fn the_old_server_continues_if_the_configuration_names_another_cluster() {
     });
     assert_eq!(mount.pid(), server);
     fs::create_dir_all(mount.path().join(bucket(&own))).unwrap();
-}
-
-#[test]
-fn a_crash_loop_ends_the_mount_and_its_locks() {
-    let fixture = Fixture::start();
-    let _holder = lock_holder(&fixture.here("file"));
-    for _ in 1..CRASH_LOOP {
-        fixture.crash();
-    }
-    fixture.assert_crash_ends_mount("file");
 }
 
 pub(crate) fn without_resend() -> Fixture {

@@ -1,6 +1,7 @@
 //! The tests that `make test` leaves to `make long-test`.
 
 mod accounting;
+mod api;
 mod https;
 mod metrics;
 mod mirror;

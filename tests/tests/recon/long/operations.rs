@@ -3,10 +3,12 @@
 use std::fs;
 
 use nix::sys::signal::Signal;
-use ozone_tests::Daemon;
+use nix::sys::statvfs::statvfs;
+use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::shell::parse_key;
 use ozone_tests::wait::wait_for;
-use serde_json::json;
+use ozone_tests::{Daemon, DaemonOptions, Daemons};
+use serde_json::{Value, json};
 
 use crate::fixture::{Api, TIMEOUT, secure_daemons};
 use crate::operations::{await_health, rows};
@@ -79,5 +81,41 @@ fn an_administrator_signs_in_without_a_quorum_and_finds_the_events_from_before_a
     root.until("events", |events| {
         let newest = rows(events).iter().find(|it| it["source"] == "no_leader");
         newest.unwrap()["severity"].is_null()
+    });
+}
+
+#[test]
+fn the_console_has_replicas_percentiles_and_the_free_space_of_df() {
+    let mut daemons = Daemons::start(DaemonOptions::default());
+    daemons.start_one(Daemon::Recon);
+    let (api, bucket) = (Api::of_daemons(&daemons), daemons.bucket("vol", "bucket"));
+    write_durably(&bucket.join("file"), &bytes(1, 1 << 20)).unwrap();
+    let datanodes = api.until("datanodes", |it| rows(&it["datanodes"]).len() == 3);
+    api.until("containers", |page| {
+        rows(&page["data"]["containers"]).iter().any(|container| {
+            let has_replica = |node: &Value| {
+                rows(&container["replicas"])
+                    .iter()
+                    .any(|it| it["datanodeAddress"] == node["address"])
+            };
+            rows(&datanodes["datanodes"])
+                .iter()
+                .filter(|node| has_replica(node))
+                .count()
+                == 3
+        })
+    });
+    api.until("accounting", |space| {
+        let df = statvfs(&bucket).unwrap();
+        let available = df.blocks_available() * df.fragment_size();
+        space["usable"]
+            .as_u64()
+            .is_some_and(|usable| usable.abs_diff(available) < available / 20)
+    });
+    api.until("live", |live| {
+        write_durably(&bucket.join("small"), b"text").unwrap();
+        let [median, high] =
+            ["p50LatencyMs", "p99LatencyMs"].map(|name| live["rates"]["total"][name].as_f64());
+        median > Some(0.0) && median < high
     });
 }

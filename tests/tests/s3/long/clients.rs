@@ -249,3 +249,9 @@ fn every_tool_lists_all_keys_of_a_large_bucket() {
     s3.rclone(&["purge", "s3:many"]);
     assert_eq!(s3.rclone(&["lsd", "s3:"]), "");
 }
+
+#[test]
+fn boto3_uploads_in_parts() {
+    let (_cluster, s3) = shared(ClusterOptions::default());
+    s3.script("multipart.py");
+}

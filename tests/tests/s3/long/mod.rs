@@ -14,6 +14,7 @@ mod lifecycle;
 mod listen;
 mod object_lock;
 mod object_store;
+mod om_calls;
 mod open_files;
 mod read_ahead;
 mod retries;

@@ -1,8 +1,13 @@
 //! The long tests of [`crate::retries`].
 
+use std::io::Read;
+
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
 use ozone_tests::content::bytes;
-use ozone_tests::s3::S3;
-use ozone_tests::{Cluster, ClusterOptions};
+use ozone_tests::s3::{Gateway, S3};
+use ozone_tests::signal::kill;
+use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
 
 use crate::retries::{Put, paused_document};
 
@@ -58,4 +63,30 @@ fn concurrent_requests_share_a_small_memory_budget() {
     let _paused = paused_document(&S3::of(&cluster, "frodo"));
     let light = s3.call("PUT", "/bucket/light", &bytes(9, 64 << 10));
     assert_eq!(light.status, 200, "{}", light.text);
+}
+
+#[test]
+fn shutdown_completes_fully_received_requests() {
+    let mut daemons = Daemons::new(DaemonOptions::default());
+    daemons.start_servers();
+    let mut gateway = Gateway::start(&daemons, "bilbo");
+    let s3 = gateway.s3.clone();
+    assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
+    let mut put = Put::begin(&s3, "/bucket/key", &[], b"hello");
+    let mut unsent = Put::begin(&s3, "/bucket/unsent", &[], b"hello");
+    let om = Pid::from_raw(i32::try_from(daemons.pid(Daemon::Om)).unwrap());
+    kill(om, Signal::SIGSTOP).unwrap();
+    put.finish();
+    gateway.signal(Signal::SIGTERM);
+    // The gateway drops requests whose body has not arrived.
+    let mut rest = Vec::new();
+    let _ = unsent.stream.read_to_end(&mut rest);
+    assert!(rest.is_empty(), "{}", String::from_utf8_lossy(&rest));
+    assert!(!gateway.listens());
+    kill(om, Signal::SIGCONT).unwrap();
+    assert_eq!(put.line(), "HTTP/1.1 200 OK");
+    assert!(gateway.child.wait().unwrap().success());
+    let next = Gateway::start(&daemons, "bilbo");
+    assert_eq!(next.s3.call("GET", "/bucket/key", b"").body, b"hello");
+    assert_eq!(next.s3.call("GET", "/bucket/unsent", b"").status, 404);
 }

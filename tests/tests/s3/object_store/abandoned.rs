@@ -59,35 +59,6 @@ pub(crate) fn refusal(fixture: &Fixture, line: &str) -> String {
 }
 
 #[test]
-fn a_grown_draft_stays_in_the_mounts_until_a_writer_or_its_owner_publishes_it() {
-    let fixture = Fixture::start();
-    let at = |key| fixture.root().join(key);
-    fixture.put("log", b"old");
-    crash(&fixture, &["log", "out", "rest"], &[]);
-    await_drafts(&fixture, "log out rest");
-    assert_eq!(fs::read(at("log")).unwrap(), b"oldnew");
-    File::open(at("log")).unwrap().sync_all().unwrap();
-    fs::rename(at("out"), at("out.1")).unwrap();
-    assert_eq!(fixture.list(&[]), ["log"]);
-    assert_eq!(fixture.get("log").unwrap(), b"old");
-    let doctor = fixture.cluster.doctor();
-    let found = doctor.finds(
-        "abandoned_drafts",
-        &["/s3v/bucket has 3 abandoned drafts", "log, out.1"],
-    );
-    assert!(doctor.follow(&found).contains("out.1"));
-
-    drop(append(&at("log"), "er"));
-    assert_eq!(fixture.get("log").unwrap(), b"oldnewer");
-    fixture.cluster.sh("draft recover s3v/bucket/out.1");
-    assert_eq!(fixture.get("out.1").unwrap(), b"new");
-    await_drafts(&fixture, "rest");
-    assert!(refusal(&fixture, "sh bucket delete s3v/bucket").contains("draft list"));
-    fixture.cluster.sh("bucket delete -r -y s3v/bucket");
-    doctor.clears("abandoned_drafts");
-}
-
-#[test]
 fn an_open_file_that_a_put_replaces_is_kept_only_if_its_mount_dies() {
     replace_open_files(|fixture, key| fixture.put(key, b"put"));
 }

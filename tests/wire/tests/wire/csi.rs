@@ -33,18 +33,18 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 const MIB: i64 = 1 << 20;
-const PATIENCE: Duration = Duration::from_secs(90);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
 const GROUP: u32 = 4321;
 
 /// A process that listens on a socket in the cluster's scratch directory. It is killed on drop.
-struct Listener {
-    child: Child,
+pub(crate) struct Listener {
+    pub(crate) child: Child,
     socket: PathBuf,
 }
 
 impl Listener {
     /// `line` names its socket `socket`, relative to that directory.
-    fn start(cluster: &Cluster, socket: &str, line: &str) -> Self {
+    pub(crate) fn start(cluster: &Cluster, socket: &str, line: &str) -> Self {
         let mut command = Command::new(binary());
         command
             .arg("--set")
@@ -60,7 +60,7 @@ impl Listener {
         listener
     }
 
-    fn node(cluster: &Cluster) -> Self {
+    pub(crate) fn node(cluster: &Cluster) -> Self {
         let store = cluster.scratch().join("store.sock");
         let line = format!(
             "csi node node.sock --name one --state-dir ./state --descriptor-store {}",
@@ -69,7 +69,7 @@ impl Listener {
         Self::start(cluster, "node.sock", &line)
     }
 
-    fn address(&self) -> String {
+    pub(crate) fn address(&self) -> String {
         format!("unix://{}", self.socket.display())
     }
 
@@ -87,13 +87,13 @@ impl Drop for Listener {
     }
 }
 
-struct Controller {
+pub(crate) struct Controller {
     client: ControllerClient<Channel>,
     _process: Listener,
 }
 
 impl Controller {
-    async fn start(cluster: &Cluster) -> Self {
+    pub(crate) async fn start(cluster: &Cluster) -> Self {
         let vol = cluster.volume();
         cluster.sh(&format!("volume create {vol}"));
         let line = format!("csi controller controller.sock --volume {vol}");
@@ -104,7 +104,7 @@ impl Controller {
         }
     }
 
-    async fn create(
+    pub(crate) async fn create(
         &mut self,
         name: &str,
         source: Option<ContentSource>,
@@ -162,7 +162,7 @@ fn from_snapshot(id: &str) -> Option<ContentSource> {
     })
 }
 
-fn write_durably(path: &Path, content: &[u8]) -> std::io::Result<()> {
+pub(crate) fn write_durably(path: &Path, content: &[u8]) -> std::io::Result<()> {
     let mut file = fs::File::create(path)?;
     file.write_all(content)?;
     file.sync_all()
@@ -404,49 +404,8 @@ async fn root_in_a_pod_neither_takes_nor_deletes_snapshots() {
     remove_volume(&mut node, &volume, &staging, &[]).await;
 }
 
-#[tokio::test]
-async fn a_plugin_that_is_killed_while_it_waits_for_a_mount_has_a_successor() {
-    let cluster = Cluster::start(ClusterOptions::default());
-    let mut controller = Controller::start(&cluster).await;
-    let volume = controller.create("shared", None).await.unwrap();
-    let mut plugin = Listener::node(&cluster);
-    // After a failure, the store ends first, which frees the plugin.
-    let _store = Listener::start(&cluster, "store.sock", "descriptor-store store.sock");
-    let mut node = NodeClient::connect(plugin.address()).await.unwrap();
-    let staging = cluster.scratch().join("staging");
-    stage(&mut node, &volume, &staging).await;
-
-    cluster.signal(Signal::SIGSTOP);
-    let pid = plugin.child.id();
-    let waiting = tokio::task::spawn_blocking(move || {
-        wait_for(PATIENCE, || {
-            let all = family(pid);
-            let places: String = all.iter().map(|it| of_threads(*it, "wchan")).collect();
-            let is_waiting = places.contains("request_wait_answer");
-            is_waiting.then_some(all).ok_or(places)
-        })
-    });
-    let processes = tokio::select! {
-        () = stage(&mut node, &volume, &staging) => panic!("the mount has answered without an OM"),
-        found = waiting => found.unwrap(),
-    };
-    for process in processes {
-        // A process may have followed its parent.
-        let _ = kill(Pid::from_raw(process.cast_signed()), Signal::SIGKILL);
-    }
-    cluster.signal(Signal::SIGCONT);
-    wait_for(PATIENCE, || {
-        let status = plugin.child.try_wait().unwrap();
-        status.ok_or_else(|| of_threads(pid, "wchan"))
-    });
-    plugin = Listener::node(&cluster);
-    let mut node = NodeClient::connect(plugin.address()).await.unwrap();
-    write_durably(&staging.join("file"), b"new").unwrap();
-    remove_volume(&mut node, &volume, &staging, &[]).await;
-}
-
 /// Returns a process and its descendants.
-fn family(pid: u32) -> Vec<u32> {
+pub(crate) fn family(pid: u32) -> Vec<u32> {
     let mut all = vec![pid];
     for child in of_threads(pid, "children").split_whitespace() {
         all.extend(family(child.parse().unwrap()));
@@ -454,7 +413,7 @@ fn family(pid: u32) -> Vec<u32> {
     all
 }
 
-async fn stage(node: &mut NodeClient<Channel>, volume: &Volume, staging: &Path) {
+pub(crate) async fn stage(node: &mut NodeClient<Channel>, volume: &Volume, staging: &Path) {
     let request = StageRequest {
         volume_id: volume.volume_id.clone(),
         staging_target_path: text(staging),
@@ -464,7 +423,7 @@ async fn stage(node: &mut NodeClient<Channel>, volume: &Volume, staging: &Path) 
     node.node_stage_volume(request).await.unwrap();
 }
 
-async fn remove_volume(
+pub(crate) async fn remove_volume(
     node: &mut NodeClient<Channel>,
     volume: &Volume,
     staging: &Path,

@@ -28,14 +28,14 @@ const KEY: KeyName<'_> = KeyName {
     bucket: "bucket",
     key: "key",
 };
-const SIZE: usize = 6 << 20;
+pub(crate) const SIZE: usize = 6 << 20;
 /// Upper bound on any wait.
-const TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
-struct Cluster {
-    scm: ScmServer,
-    datanodes: Vec<DatanodeServer>,
-    om: OmServer,
+pub(crate) struct Cluster {
+    pub(crate) scm: ScmServer,
+    pub(crate) datanodes: Vec<DatanodeServer>,
+    pub(crate) om: OmServer,
     client: Client,
 }
 
@@ -111,7 +111,7 @@ async fn start_om(dir: &Path, scm: &ScmServer) -> OmServer {
 }
 
 impl Cluster {
-    async fn start(dir: &Path, count: usize) -> Self {
+    pub(crate) async fn start(dir: &Path, count: usize) -> Self {
         let scm = start_scm(&dir.join("scm")).await;
         let mut datanodes = Vec::new();
         for n in 0..count {
@@ -129,7 +129,7 @@ impl Cluster {
     }
 
     /// Removes and returns the datanode that has no replica of the container.
-    fn take_spare(&mut self, container: i64) -> DatanodeServer {
+    pub(crate) fn take_spare(&mut self, container: i64) -> DatanodeServer {
         let lacks = |datanode: &DatanodeServer| datanode.containers().find(container).is_none();
         // The write waited only for a quorum, so the third replica may lag.
         let spare = || {
@@ -143,7 +143,7 @@ impl Cluster {
         self.datanodes.remove(at)
     }
 
-    async fn put(&self, content: &[u8]) {
+    pub(crate) async fn put(&self, content: &[u8]) {
         let objects = self.client.objects();
         objects.create_volume("vol", None).await.unwrap();
         objects
@@ -158,14 +158,14 @@ impl Cluster {
         retry(|| async { objects.put_key(KEY, content, new.clone()).await }).await;
     }
 
-    async fn container(&self) -> i64 {
+    pub(crate) async fn container(&self) -> i64 {
         let info = self.client.objects().key_info(KEY).await.unwrap();
         let location = &info.key_location_list[0].key_locations[0];
         location.block_id.container_block_id.container_id
     }
 
     /// Reads the key, retrying until SCM knows a live replica.
-    async fn read(&self) -> Bytes {
+    pub(crate) async fn read(&self) -> Bytes {
         let read = || async {
             let (_, reader) = self.client.objects().get_key(KEY).await?;
             reader.read(0, SIZE).await
@@ -201,38 +201,6 @@ async fn containers_of_a_dead_datanode_are_copied_to_a_spare_one() {
     };
     block_in_place(|| wait_for(TIMEOUT, has_copy));
     assert!(cluster.read().await == content, "with three replicas");
-    cluster.datanodes.clear();
-    assert!(cluster.read().await == content, "from the copy alone");
-    spare.shutdown().await;
-    cluster.om.shutdown().await;
-    cluster.scm.shutdown().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn last_replica_of_a_quasi_closed_container_is_replicated() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(dir.path(), 4).await;
-    let content = bytes(8, SIZE);
-    cluster.put(&content).await;
-    let container = cluster.container().await;
-    let spare = cluster.take_spare(container);
-    let replicas_in_sync = || {
-        let replicas = cluster.datanodes.iter();
-        let replicas = replicas.filter_map(|datanode| datanode.containers().find(container));
-        let commits: Vec<_> = replicas.map(|replica| replica.counters().bcsid).collect();
-        match commits.len() == 3 && commits.iter().all(|commit| *commit == commits[0]) {
-            true => Ok(()),
-            false => Err(format!("replicas have the commits {commits:?}")),
-        }
-    };
-    block_in_place(|| wait_for(TIMEOUT, replicas_in_sync));
-    // Losing two of three members leaves no quorum to determine the last commit.
-    cluster.datanodes.truncate(1);
-    let has_copy = || match spare.containers().find(container) {
-        Some(copy) if copy.state() == State::QuasiClosed => Ok(()),
-        _ => Err("the spare datanode has no replica".to_owned()),
-    };
-    block_in_place(|| wait_for(TIMEOUT, has_copy));
     cluster.datanodes.clear();
     assert!(cluster.read().await == content, "from the copy alone");
     spare.shutdown().await;

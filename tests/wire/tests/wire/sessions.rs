@@ -1,30 +1,27 @@
 //! The requests of a mount's session: the right to a delegation, and the end of the session.
 
-use ozone_om::state::namespace::unlink::UNKNOWN_HOLDERS;
 use ozone_proto::namespace::{
-    ByteRange, CloseSessionRequest, CommitRequest, CreateRequest, DelegateRangeRequest,
-    FinishFilesRequest, GetAttrRequest, Inode, InodeKind, KeepAliveRequest, Recall, ReleaseRequest,
-    RenewLeasesRequest, ReturnDelegationRequest, UnsentFile, UnsentFiles,
+    ByteRange, CloseSessionRequest, DelegateRangeRequest, GetAttrRequest, Inode, InodeKind,
+    KeepAliveRequest, Recall, RenewLeasesRequest, ReturnDelegationRequest,
 };
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
-use ozone_proto::om::{CreateSnapshotRequest, OmResponse, Status};
+use ozone_proto::om::{OmResponse, Status};
 use ozone_tests::cluster::EVICTION_KEY;
-use ozone_tests::wait::wait_for;
 use ozone_tests::{Daemon, Daemons};
 
 use crate::secure::{self, TIMEOUT, UNPRIVILEGED_USER, User, create_request};
 
 /// A session that behaves like that of a mount.
 pub(crate) struct Mount {
-    user: User,
-    session: u64,
+    pub(crate) user: User,
+    pub(crate) session: u64,
     /// The last notice that it has received.
     seen: u64,
 }
 
 impl Mount {
-    async fn open(user: User) -> Self {
+    pub(crate) async fn open(user: User) -> Self {
         let mut mount = Self {
             session: user.open_session().await,
             user,
@@ -36,13 +33,13 @@ impl Mount {
         mount
     }
 
-    async fn call(&self, body: Body) -> OmResponse {
+    pub(crate) async fn call(&self, body: Body) -> OmResponse {
         let mut request = self.user.request(Some(body));
         request.context.as_mut().unwrap().session = Some(self.session);
         self.user.send(request).await
     }
 
-    async fn renew(&mut self) -> Vec<Recall> {
+    pub(crate) async fn renew(&mut self) -> Vec<Recall> {
         let request = RenewLeasesRequest {
             session: self.session,
             acked_seq: self.seen,
@@ -57,13 +54,13 @@ impl Mount {
     }
 
     /// Renews the leases, and returns the number of a recall of `file`.
-    async fn recall_of(&mut self, file: &Inode) -> Option<u64> {
+    pub(crate) async fn recall_of(&mut self, file: &Inode) -> Option<u64> {
         let recalls = self.renew().await;
         let found = recalls.iter().find(|it| it.object_ids.contains(&id(file)));
         found.map(|recall| recall.number)
     }
 
-    async fn ask_for(&self, file: &Inode) -> OmResponse {
+    pub(crate) async fn ask_for(&self, file: &Inode) -> OmResponse {
         let request = DelegateRangeRequest {
             r#ref: file.r#ref.clone(),
             bytes: Some(ByteRange {
@@ -74,7 +71,7 @@ impl Mount {
         self.call(Body::DelegateRange(request)).await
     }
 
-    async fn is_evicted(&self) -> bool {
+    pub(crate) async fn is_evicted(&self) -> bool {
         let request = KeepAliveRequest {
             session: self.session,
             ..Default::default()
@@ -83,7 +80,7 @@ impl Mount {
     }
 
     /// Asks until the OM grants the delegation.
-    async fn acquire(&self, file: &Inode) {
+    pub(crate) async fn acquire(&self, file: &Inode) {
         let asking = async {
             loop {
                 let reply = self.ask_for(file).await;
@@ -119,7 +116,7 @@ pub(crate) fn restart_om(cluster: &mut Daemons) {
     cluster.start_one(Daemon::Om);
 }
 
-fn id(file: &Inode) -> u64 {
+pub(crate) fn id(file: &Inode) -> u64 {
     file.row.as_ref().unwrap().object_id
 }
 
@@ -191,7 +188,7 @@ async fn a_read_in_an_object_store_recalls_writes_before_its_mount_has_renewed()
     }
 }
 
-async fn is_kept(user: &User, file: &Inode) -> bool {
+pub(crate) async fn is_kept(user: &User, file: &Inode) -> bool {
     let request = GetAttrRequest {
         r#ref: file.r#ref.clone(),
         ..Default::default()
@@ -203,7 +200,7 @@ async fn is_kept(user: &User, file: &Inode) -> bool {
     }
 }
 
-async fn until_gone(user: &User, file: &Inode) {
+pub(crate) async fn until_gone(user: &User, file: &Inode) {
     let asking = async { while is_kept(user, file).await {} };
     let gone = tokio::time::timeout(TIMEOUT, asking).await;
     gone.expect("the end of the orphan");
@@ -238,107 +235,6 @@ async fn a_leader_ignores_an_announcement_that_was_meant_for_its_predecessor() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn an_announcement_does_not_release_an_unnamed_file_that_is_being_created() {
-    let cluster = secure::start(0);
-    let user = User::new(&cluster, "root");
-    let tree = user.bucket("tree").await;
-    for _ in 0..100 {
-        let session = user.open_session().await;
-        let create = async || {
-            let request = CreateRequest {
-                unnamed: true,
-                session,
-                ..create_request(tree, "", InodeKind::File, 0o600)
-            };
-            match user.succeed(Body::Create(request)).await {
-                Reply::Create(created) => created.inode.unwrap(),
-                other => panic!("{other:?}"),
-            }
-        };
-        let announce = async {
-            for _ in 0..4 {
-                let request = KeepAliveRequest {
-                    session,
-                    announcing: true,
-                    ..Default::default()
-                };
-                user.succeed(Body::KeepAlive(request)).await;
-            }
-        };
-        let (first, second, ()) = tokio::join!(create(), create(), announce);
-        assert!(is_kept(&user, &first).await && is_kept(&user, &second).await);
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn an_unlink_before_many_announcements_costs_few_commands_and_keeps_the_open_files() {
-    const MOUNTS: u64 = 60;
-    let mut cluster = secure::start(0);
-    let user = User::new(&cluster, "root");
-    let (tree, mut sessions) = (user.bucket("tree").await, Vec::new());
-    for _ in 0..MOUNTS {
-        sessions.push(user.open_session().await);
-    }
-    let early = user.create(tree, "early", 0o644).await;
-    let late = user.create(tree, "late", 0o644).await;
-    let closed = user.create(tree, "closed", 0o644).await;
-    restart_om(&mut cluster);
-    for name in ["early", "late", "closed"] {
-        cluster.succeed(&["sh", "key", "delete", &format!("vol/tree/{name}")]);
-    }
-    let close = CloseSessionRequest {
-        session: UNKNOWN_HOLDERS,
-        ..Default::default()
-    };
-    let forged = user.call(Body::CloseSession(close)).await;
-    assert_eq!(forged.status(), Status::PermissionDenied);
-    restart_om(&mut cluster);
-    assert!(is_kept(&user, &closed).await);
-
-    let log_index = async |name| user.create(tree, name, 0o644).await.row.unwrap().update_id;
-    let announce = async |session: u64, files: &[&Inode]| {
-        let request = KeepAliveRequest {
-            session,
-            announcing: true,
-            open_files: files.iter().map(|it| id(it)).collect(),
-            ..Default::default()
-        };
-        user.succeed(Body::KeepAlive(request)).await
-    };
-    let (before, first, last) = (
-        log_index("before").await,
-        sessions[0],
-        sessions.pop().unwrap(),
-    );
-    let rest = RenewLeasesRequest {
-        session: last,
-        is_resting: true,
-        ..Default::default()
-    };
-    let reply = user.succeed(Body::RenewLeases(rest)).await;
-    let wakes = matches!(reply, Reply::RenewLeases(it) if it.invalidate_all);
-    assert!(wakes, "a resting mount would never announce its files");
-    announce(first, &[&early]).await;
-    for session in &sessions[1..] {
-        announce(*session, &[]).await;
-    }
-    assert!(is_kept(&user, &closed).await, "the last may have it open");
-    announce(last, &[&late]).await;
-    until_gone(&user, &closed).await;
-    assert!(log_index("after").await - before < MOUNTS / 2);
-    for (session, file) in [(first, &early), (last, &late)] {
-        assert!(is_kept(&user, file).await);
-        let request = ReleaseRequest {
-            session,
-            object_ids: vec![id(file)],
-            ..Default::default()
-        };
-        user.succeed(Body::Release(request)).await;
-        until_gone(&user, file).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_command_of_an_ended_session_is_refused() {
     let cluster = secure::start(0);
     let mount = Mount::open(User::new(&cluster, "root")).await;
@@ -353,84 +249,4 @@ async fn a_command_of_an_ended_session_is_refused() {
     let late = mount.call(mkdir("late")).await;
     assert_eq!(late.status(), Status::SessionExpired, "{late:?}");
     assert_eq!(mount.user.lookup(tree, "late").await, None);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn the_leader_announces_the_closed_file_of_a_mount_that_reports_none() {
-    let cluster = secure::start(0);
-    let mount = Mount::open(User::new(&cluster, UNPRIVILEGED_USER)).await;
-    let tree = mount.user.bucket("tree").await;
-    let file = mount.user.create(tree, "file", 0o644).await.r#ref;
-    let commit = Body::Commit(CommitRequest {
-        r#ref: file.clone(),
-        extents: vec![secure::byte_at(0)],
-        // Only a trusted mount may name another user.
-        writer: "root".to_owned(),
-        ..Default::default()
-    });
-    assert_eq!(mount.call(commit.clone()).await.status(), Status::Ok);
-    let finish = Body::FinishFiles(FinishFilesRequest {
-        session: mount.session,
-        files: Vec::from_iter(file),
-    });
-    assert_eq!(mount.call(finish).await.status(), Status::PermissionDenied);
-    let entry = wait_for(TIMEOUT, || {
-        let history = cluster.succeed(&["history", "--json", "/vol/tree/file"]);
-        let entry = history.lines().find(|it| it.contains(r#""size":1,"#));
-        entry.map(str::to_owned).ok_or(history.clone())
-    });
-    let user = format!(r#""user":"{UNPRIVILEGED_USER}""#);
-    assert!(entry.contains(&user), "{entry}");
-    assert_eq!(mount.call(commit).await.status(), Status::Ok, "it lives");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_new_directory_quota_does_not_bypass_the_writes_of_a_silent_mount() {
-    let (cluster, holder, _) = with_silent_holder(&[]).await;
-    cluster.succeed(&["sh", "key", "setquota", "vol/tree/dir", "--space-quota=1MB"]);
-    assert!(holder.is_evicted().await);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_caller_without_the_right_evicts_no_mount() {
-    let (mut cluster, holder, file) = with_silent_holder(&[]).await;
-    restart_om(&mut cluster);
-    let stranger = Mount::open(User::new(&cluster, UNPRIVILEGED_USER)).await;
-    assert_eq!(
-        stranger.ask_for(&file).await.status(),
-        Status::PermissionDenied
-    );
-    assert!(!holder.is_evicted().await);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_background_snapshot_passes_a_silent_mount_but_recalls_the_writes_of_others() {
-    let (mut cluster, silent, _) = with_silent_holder(&[]).await;
-    let mut writer = Mount::open(User::new(&cluster, "root")).await;
-    let tree = writer.user.bucket("tree").await;
-    let file = writer.user.create(tree, "written", 0o644).await;
-    writer.acquire(&file).await;
-    restart_om(&mut cluster);
-    let files = vec![UnsentFile {
-        bucket_id: tree.bucket_id,
-        object_id: id(&file),
-    }];
-    let reclaim = ReturnDelegationRequest {
-        number: writer.renew().await[0].number,
-        session: writer.session,
-        unsent: Some(UnsentFiles { files }),
-        ..Default::default()
-    };
-    writer.user.succeed(Body::ReturnDelegation(reclaim)).await;
-
-    let snapshot = Body::CreateSnapshotRequest(CreateSnapshotRequest {
-        volume_name: Some("vol".to_owned()),
-        bucket_name: Some("tree".to_owned()),
-        ..Default::default()
-    });
-    let mut request = writer.user.request(Some(snapshot));
-    request.context.as_mut().unwrap().background = Some(true);
-    assert_eq!(writer.user.send(request).await.status(), Status::Ok);
-    assert!(!silent.is_evicted().await);
-    assert!(writer.recall_of(&file).await.is_some());
 }

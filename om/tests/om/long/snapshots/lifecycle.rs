@@ -2,10 +2,11 @@
 
 use ozone_om::state::namespace;
 use ozone_om::tables;
+use ozone_raft::StateMachine;
 
-use crate::snapshots::ageing::defragment_all;
+use crate::snapshots::ageing::{complete_copy, defragment_all};
 use crate::snapshots::model::Model;
-use crate::support::unlink;
+use crate::support::{Om, unlink};
 
 #[test]
 fn snapshots_preserve_their_trees_and_retain_exactly_their_blocks() {
@@ -51,4 +52,25 @@ fn snapshots_preserve_their_trees_and_retain_exactly_their_blocks() {
         let kept = std::fs::read_dir(checkpoints).map_or(0, Iterator::count);
         assert_eq!(kept, 0, "checkpoints of deleted snapshots");
     }
+}
+
+#[test]
+fn a_raft_checkpoint_includes_the_snapshots() {
+    let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let mut model = Model::new(one.path(), 99);
+    (0..60).for_each(|_| model.step());
+    model.snapshot();
+    (0..30).for_each(|_| model.step());
+    let copy = tempfile::tempdir().unwrap();
+    model.om.state.checkpoint(copy.path()).unwrap();
+    let pinned = model.om.state.pin(copy.path()).unwrap();
+    complete_copy(&*pinned, copy.path());
+    let other = Om::open(two.path());
+    other.state.restore(copy.path()).unwrap();
+    model.om = Om {
+        log: model.om.log.clone(),
+        ..other
+    };
+    model.check_snapshots();
+    model.check_blocks();
 }

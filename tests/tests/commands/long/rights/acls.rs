@@ -1,6 +1,7 @@
 //! The long tests of [`crate::rights::acls`].
 
-use std::fs::{self, Permissions};
+use std::fs;
+use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 
 use crate::rights::acls::create_bucket;
@@ -145,4 +146,56 @@ fn under_a_policy_or_a_prefix_acl_a_rename_needs_more_than_the_right_to_delete()
     secure.ok(OWNER, "s3 deletepolicy vol/bucket");
     secure.execute(OWNER, [grant("prefix", "r", "elsewhere/")]);
     assert_eq!(renamed(), ["both", "own"]);
+}
+
+#[test]
+fn neither_a_shared_path_nor_a_parent_directory_gives_rights_on_the_keys_of_others() {
+    let secure = Secure::shared();
+    let vol = create_bucket(&secure);
+    secure.ok(
+        OWNER,
+        &format!("sh bucket addacl -a user:{OTHER}:c {vol}/bucket"),
+    );
+    secure.ok(
+        OTHER,
+        &format!("sh key put {vol}/bucket/home/other/first input"),
+    );
+    secure.ok(
+        OWNER,
+        &format!("sh key put {vol}/bucket/home/owner/key input"),
+    );
+    assert!(!secure.may(OTHER, &format!("sh key delete {vol}/bucket/home/owner/key")));
+    assert!(!secure.may(
+        OTHER,
+        &format!("fs -rm -r -skipTrash /{vol}/bucket/home/owner")
+    ));
+    assert!(secure.may(
+        OTHER,
+        &format!("fs -rm -r -skipTrash /{vol}/bucket/home/other")
+    ));
+
+    assert!(secure.may_in_mount(OTHER, &format!("mkdir -m 777 {vol}/bucket/trap")));
+    assert!(secure.may_in_mount(
+        OWNER,
+        &format!("mkdir -m 700 {vol}/bucket/trap/private && echo > {vol}/bucket/trap/private/key")
+    ));
+    assert!(!secure.may(OTHER, &format!("fs -rm -r -skipTrash /{vol}/bucket/trap")));
+    secure.ok(OWNER, &format!("sh key cat {vol}/bucket/trap/private/key"));
+}
+
+#[test]
+fn publishing_and_unpublishing_leaves_the_other_entries() {
+    let secure = Secure::shared();
+    let vol = create_bucket(&secure);
+    secure.ok(OWNER, &format!("sh key put {vol}/bucket/key input"));
+    let acl = || secure.ok(OWNER, &format!("sh key getacl {vol}/bucket/key"));
+    let before = acl();
+    for entry in ["world::r", "anonymous::r"] {
+        secure.ok(OWNER, &format!("sh key addacl -a {entry} {vol}/bucket/key"));
+        secure.ok(
+            OWNER,
+            &format!("sh key removeacl -a {entry} {vol}/bucket/key"),
+        );
+        assert_eq!(acl(), before, "{entry}");
+    }
 }

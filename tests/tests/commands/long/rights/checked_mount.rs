@@ -1,5 +1,7 @@
 //! The long tests of [`crate::rights::checked_mount`].
 
+use std::fs;
+
 use crate::rights::checked_mount::Checked;
 use crate::rights::{MEMBER, OTHER, OWNER, Secure};
 
@@ -127,4 +129,31 @@ fn buffered_changes_are_audited_and_bind_the_next_call_of_another_user() {
         &format!("sh volume removeacl -a user:{MEMBER}:r vol"),
     );
     assert_eq!(secure.ok(OWNER, "sh key cat vol/tree/dir/last"), "kept\n");
+}
+
+#[test]
+fn policies_and_prefix_acls_hold_on_a_shared_mount() {
+    let checked = Checked::new(Secure::shared());
+    let secure = &checked.secure;
+    let vol = secure.cluster.volume();
+    assert!(checked.may(MEMBER, "cat tree/dir/key"));
+    let deny = format!(
+        r#"{{"Statement": [{{"Sid": "Closed", "Effect": "Deny", "Principal": {{"AWS": "{MEMBER}"}},
+            "Action": "s3:GetObject", "Resource": "arn:aws:s3:::tree/dir/*"}}]}}"#
+    );
+    fs::write(secure.cluster.scratch().join("policy"), deny).unwrap();
+    secure.ok(OWNER, &format!("s3 setpolicy {vol}/tree policy"));
+    checked.refused(MEMBER, "cat tree/dir/key");
+    secure.await_audit(&[MEMBER, "statement Closed of the bucket policy denies it"]);
+
+    checked.refused(MEMBER, "echo mine >tree/dir/new");
+    secure.ok(
+        OWNER,
+        &format!("sh prefix addacl -a user:{MEMBER}:c {vol}/tree/dir/"),
+    );
+    assert!(checked.may(MEMBER, "echo mine >tree/dir/new"));
+    assert_eq!(
+        secure.ok(OWNER, &format!("sh key cat {vol}/tree/dir/new")),
+        "mine\n"
+    );
 }

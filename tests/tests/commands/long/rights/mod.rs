@@ -8,9 +8,13 @@ mod local_users;
 mod matrix;
 mod mount_hosts;
 mod pauses;
+mod people;
+mod restores;
 mod s3_users;
 mod tokens;
+mod trash;
 mod two_interfaces;
+mod user_database;
 
 use ozone_tests::ClusterOptions;
 use ozone_tests::s3::S3;
@@ -77,4 +81,20 @@ fn the_aws_cli_assumes_a_role_whose_policy_narrows_its_rights() {
     let error = String::from_utf8_lossy(&outside.stderr);
     assert!(matches!(outside.status.code(), Some(254 | 255)), "{error}");
     assert!(error.contains("AccessDenied"), "{error}");
+}
+
+#[test]
+fn policies_grants_and_temporary_keys_work_with_boto3() {
+    let mut options = ClusterOptions::with_fso_buckets();
+    options
+        .sets
+        .push("ozone.s3g.trusted.proxies=127.0.0.2".into());
+    let secure = Secure::start_with(options, Login::Certificate);
+    let other = secure.s3(OTHER);
+    let owner = secure.s3(OWNER);
+    assert_eq!(owner.call("PUT", "/first", b"").status, 200);
+    secure.ok(OWNER, "sh bucket create --layout OBJECT_STORE s3v/history");
+    owner.script_with("access.py", &[OTHER, &other.secret]);
+    secure.await_audit(&[OTHER, "statement NoDrafts of the bucket policy denies it"]);
+    secure.await_audit(&["S3GAudit", "198.51.100.1"]);
 }

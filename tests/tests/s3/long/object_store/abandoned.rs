@@ -1,6 +1,7 @@
 //! The long tests of [`crate::object_store::abandoned`].
 
-use std::fs::{self, File};
+use std::fs;
+use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 
 use crate::object_store::abandoned::{await_drafts, crash, refusal};
@@ -88,4 +89,33 @@ fn drafts_take_quota_and_only_those_that_are_set_aside_expire() {
     fixture.cluster.restart();
     await_drafts(&fixture, "grown");
     File::create(fixture.root().join("more")).unwrap();
+}
+
+#[test]
+fn a_grown_draft_stays_in_the_mounts_until_a_writer_or_its_owner_publishes_it() {
+    let fixture = Fixture::start();
+    let at = |key| fixture.root().join(key);
+    fixture.put("log", b"old");
+    crash(&fixture, &["log", "out", "rest"], &[]);
+    await_drafts(&fixture, "log out rest");
+    assert_eq!(fs::read(at("log")).unwrap(), b"oldnew");
+    File::open(at("log")).unwrap().sync_all().unwrap();
+    fs::rename(at("out"), at("out.1")).unwrap();
+    assert_eq!(fixture.list(&[]), ["log"]);
+    assert_eq!(fixture.get("log").unwrap(), b"old");
+    let doctor = fixture.cluster.doctor();
+    let found = doctor.finds(
+        "abandoned_drafts",
+        &["/s3v/bucket has 3 abandoned drafts", "log, out.1"],
+    );
+    assert!(doctor.follow(&found).contains("out.1"));
+
+    drop(append(&at("log"), "er"));
+    assert_eq!(fixture.get("log").unwrap(), b"oldnewer");
+    fixture.cluster.sh("draft recover s3v/bucket/out.1");
+    assert_eq!(fixture.get("out.1").unwrap(), b"new");
+    await_drafts(&fixture, "rest");
+    assert!(refusal(&fixture, "sh bucket delete s3v/bucket").contains("draft list"));
+    fixture.cluster.sh("bucket delete -r -y s3v/bucket");
+    doctor.clears("abandoned_drafts");
 }

@@ -4,6 +4,7 @@ mod balancer;
 mod closing;
 mod disks;
 mod drain;
+mod listings;
 mod stripes;
 
 use ozone_tests::Daemons;

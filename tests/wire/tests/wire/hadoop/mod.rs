@@ -1,5 +1,5 @@
 //! Hadoop RPC, frame by frame.
 
 pub(crate) mod client;
-mod om;
+pub(crate) mod om;
 mod server;

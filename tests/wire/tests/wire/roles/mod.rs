@@ -1,7 +1,7 @@
 //! The roles of mounts, gateways and Recon, and the join tokens that grant roles.
 
 mod decommission;
-mod join_tokens;
+pub(crate) mod join_tokens;
 mod secrets;
 mod sign_in;
 mod subtree;

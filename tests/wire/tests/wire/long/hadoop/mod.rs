@@ -1,0 +1,3 @@
+//! The long tests of [`crate::hadoop`].
+
+mod om;
