@@ -96,7 +96,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("Delete logs after a year", "ozone sh bucket lifecycle set vol/data --id logs --prefix logs/ --expire 365"),
     ("Upload a file", "ozone sh key put vol/data/notes.txt notes.txt"),
     ("Download a key", "ozone sh key get vol/data/notes.txt copy.txt"),
-    ("List all keys with a prefix", "ozone sh key list vol/data --prefix logs/ --all"),
+    ("List all keys with a prefix", "ozone sh key list vol/data --prefix logs/"),
     ("Delete a key", "ozone sh key delete vol/data/notes.txt"),
     ("List the versions of a key", "ozone sh key versions s3v/reports/plan.txt"),
     ("Take a snapshot", "ozone sh snapshot create vol/data monday"),
