@@ -150,6 +150,7 @@ fn admin_service(
         &base.cluster,
         &storage.triage,
         &storage.drains,
+        &storage.surveys,
     );
     let membership = Membership::new(&base.rng, &base.log, &base.nodes);
     let reporter = Reporter::new(

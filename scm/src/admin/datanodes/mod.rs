@@ -9,7 +9,7 @@ use ozone_common::clock::Clock;
 use ozone_common::ids::DatanodeId;
 use ozone_common::units::rounded_size;
 use ozone_placement::Node;
-use ozone_proto::scm::{DrainProgressResponse, SetOperationalStateRequest};
+use ozone_proto::scm::{DrainProgressResponse, SetOperationalStateRequest, SurveyRequest};
 
 use crate::cluster::ClusterMap;
 use crate::container::replicas::Replicas;
@@ -21,6 +21,7 @@ use crate::replication::drain::Drains;
 use crate::replication::{Triage, min_in_service};
 use crate::state::ops::{Command, SetOperationalState};
 use crate::state::rows::uuid_bytes;
+use crate::survey::Surveys;
 use crate::work::WorkQueue;
 
 /// Takes datanodes and disks out of service, and back.
@@ -33,6 +34,7 @@ pub(crate) struct DatanodeAdmin {
     cluster: Arc<ClusterMap>,
     triage: Arc<Triage>,
     drains: Arc<Drains>,
+    surveys: Arc<Surveys>,
 }
 
 impl DatanodeAdmin {
@@ -46,6 +48,7 @@ impl DatanodeAdmin {
         cluster: &Arc<ClusterMap>,
         triage: &Arc<Triage>,
         drains: &Arc<Drains>,
+        surveys: &Arc<Surveys>,
     ) -> Arc<Self> {
         Arc::new(Self {
             clock: clock.clone(),
@@ -56,6 +59,7 @@ impl DatanodeAdmin {
             cluster: cluster.clone(),
             triage: triage.clone(),
             drains: drains.clone(),
+            surveys: surveys.clone(),
         })
     }
 
@@ -68,16 +72,19 @@ impl DatanodeAdmin {
             self.cluster.resolve_datanodes(&request.datanodes)?,
             self.requested_absence(request)?,
         );
-        let mut nodes = self.cluster.node_views();
+        let (mut nodes, mut begins) = (self.cluster.node_views(), false);
         for node in nodes.iter_mut().filter(|node| ids.contains(&node.id)) {
+            begins |= node.state == OperationalState::InService;
             node.state = request.state();
         }
         let leaving = if absence.is_some() { &ids[..] } else { &[] };
         if !request.force && !leaving.is_empty() {
             self.check_enough_remain(leaving, &nodes, request.state())
                 .await?;
-            if !is_maintenance(request.state()) {
-                self.check_space_remains(leaving, &nodes).await?;
+            match is_maintenance(request.state()) {
+                true if begins => self.check_others_answer(request, &nodes).await?,
+                true => {}
+                false => self.check_space_remains(leaving, &nodes).await?,
             }
         }
         let datanodes = self.drains.drain_progress(leaving, &nodes, |_| false).await;
@@ -156,6 +163,31 @@ impl DatanodeAdmin {
                  Add datanodes, or use --force to start now and finish once they are there"
             ))),
             _ => Ok(()),
+        }
+    }
+
+    /// Fails if the data on the datanodes of `request` would depend on one that has just gone down. SCM counts that one as
+    /// healthy until it is stale, so the maintenance would begin at once, and the stop would then cost a quorum.
+    async fn check_others_answer(
+        &self,
+        request: &SetOperationalStateRequest,
+        nodes: &[NodeView],
+    ) -> Result<(), ScmError> {
+        let question = SurveyRequest {
+            allow_recent: false,
+            stopping: request.datanodes.clone(),
+        };
+        let survey = self.surveys.survey(&question).await?;
+        if survey.blocking_containers.is_none() && survey.blocking_pipelines.is_empty() {
+            return Ok(());
+        }
+        let mut staying = nodes.iter().filter(|it| it.is_writable());
+        match staying.find_map(|it| survey.unreachable.get_key_value(&it.id.to_string())) {
+            Some((id, cause)) => Err(ScmError::Refused(format!(
+                "Datanode {id} is down ({cause}), so a further stop would leave data without a quorum. \
+                 Start that datanode, or wait until SCM has replaced its copies"
+            ))),
+            None => Ok(()),
         }
     }
 

@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use ozone_tests::scms::Scms;
 use ozone_tests::signal::kill;
-use ozone_tests::{Daemon, blocks};
+use ozone_tests::{Daemon, blocks, hangs};
 
 use ozone_tests::Daemons;
 use ozone_tests::content::{bytes, write_durably};
@@ -140,6 +140,20 @@ fn the_only_replica_keeps_its_datanode_until_a_paused_target_has_the_copy() {
     );
     cluster.kill9(Daemon::Datanode(1));
     assert_files(&cluster, "bucket", 0..2);
+}
+
+#[test]
+fn a_maintenance_is_refused_while_another_datanode_is_down_but_not_yet_stale() {
+    let mut cluster = hangs::start();
+    write_file(&cluster, "bucket", 0);
+    let [own, other] = [1, 2].map(|n| uuid(&cluster, n));
+    let command = format!("datanode maintenance {own}");
+    cluster.kill9(Daemon::Datanode(2));
+    assert_admin_refused(&cluster, &command, &[&other, "is down"]);
+    cluster.start_one(Daemon::Datanode(2));
+    write_file(&cluster, "bucket", 1);
+    admin(&cluster, &command);
+    await_node(&cluster, &own, "opState", "IN_MAINTENANCE");
 }
 
 #[test]
