@@ -291,7 +291,7 @@ impl Session {
     }
 
     /// Sends a keepalive, and announces the open files if the OM requests them.
-    async fn renew(&self) -> Result<()> {
+    pub async fn renew(&self) -> Result<()> {
         // The client has abandoned an expired session, so no OM may see it alive.
         self.check()?;
         let reply = self.keep_alive(None).await?;

@@ -79,10 +79,15 @@ impl Call {
     /// Whether a second run could repeat a change, or open a second handle.
     pub(super) fn must_run_once(&self) -> bool {
         match self.kind {
-            Kind::Change => !matches!(self.op, "flush" | "setlk" | "unlock"),
+            Kind::Change => self.changes_files(),
             Kind::Query => matches!(self.op, "open" | "opendir"),
             kind => kind == Kind::WriteBack,
         }
+    }
+
+    /// Whether a program asks for a change of content, attributes or names.
+    pub(super) fn changes_files(&self) -> bool {
+        self.kind == Kind::Change && !matches!(self.op, "flush" | "setlk" | "unlock")
     }
 
     pub(super) fn and_node(self, other: u64) -> Self {

@@ -96,7 +96,8 @@ impl Fuse {
         T: Send + 'static,
     {
         let (current, waits) = (self.vfs.clone(), self.waits.clone());
-        let (vfs, thread, id) = (current.get(), caller_of(req).pid, req.request_id());
+        let (vfs, caller, id) = (current.get(), caller_of(req), req.request_id());
+        let thread = caller.pid;
         let task = async move {
             let change = call
                 .must_run_once()
@@ -108,6 +109,9 @@ impl Fuse {
                 }
                 if vfs.is_inherited(call.node) || vfs.is_inherited(call.other) {
                     Box::pin(complete_inherited(&vfs, call)).await?;
+                }
+                if call.changes_files() && vfs.may_have_lost_locks() {
+                    vfs.check_locks_of(&caller).await?;
                 }
                 work.await
             }));

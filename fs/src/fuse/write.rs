@@ -91,8 +91,9 @@ impl Fuse {
             reply.written(size);
         };
         let sample = self.sample(req, &vfs, (call.op, call.node));
-        let is_plain =
-            !is_resent(req.request_id().0) && self.waits.abandoned.changes_before(&call).is_empty();
+        let is_plain = !is_resent(req.request_id().0)
+            && !vfs.may_have_lost_locks()
+            && self.waits.abandoned.changes_before(&call).is_empty();
         let part = Part {
             request: req.request_id().0 & !RESENT,
             offset: write.offset,

@@ -3,6 +3,7 @@
 //! The kernel numbers a caller in the mount's PID namespace, and gives one outside of it no number. `/proc` may belong
 //! to another namespace, where the same number means another thread.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::Read;
 use std::num::NonZeroU32;
@@ -25,6 +26,10 @@ const EXIT_CODE_FIELD: usize = 49;
 
 /// Shells redirect to low descriptors.
 const SEARCHED_DESCRIPTORS: usize = 32;
+/// The limit of open files that most processes have.
+const USUAL_DESCRIPTORS: usize = 1024;
+/// Ends the search for the ancestors of a process, whose numbers may be reused meanwhile.
+const MAX_GENERATIONS: usize = 256;
 /// Deadline: ends a wait for a lock that the caller itself may hold, during exec.
 const PROC_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -91,44 +96,86 @@ pub(crate) async fn is_capable(thread: Option<NonZeroU32>, wanted: u64) -> bool 
 /// caller publishes no unfinished object.
 pub(crate) async fn can_write(thread: Option<NonZeroU32>, ino: u64) -> bool {
     let find = move || {
-        let dir = fs::read_dir(format!("/proc/{}/fdinfo", number_in_proc(thread?)?)).ok()?;
-        let wanted = format!("\nino:\t{ino}\n");
         // The last octal digit of the flags is the access mode.
         let is_writable = |line: &str| line.starts_with("flags:") && !line.ends_with('0');
-        dir.take(SEARCHED_DESCRIPTORS)
-            .filter_map(|entry| fs::read_to_string(entry.ok()?.path()).ok())
-            .find(|info| info.contains(&wanted) && info.lines().any(is_writable))
+        descriptors(number_in_proc(thread?)?, SEARCHED_DESCRIPTORS)
+            .find(|(own, info)| *own == ino && info.lines().any(is_writable))
     };
     let found = tokio::time::timeout(PROC_TIMEOUT, tokio::task::spawn_blocking(find)).await;
     matches!(found, Ok(Ok(Some(_))) | Err(_))
 }
 
-/// Whether the process has dirty pages in a shared, writable mapping of the inode `ino`. True after a timeout.
-pub(crate) async fn has_stores(process: u32, ino: u64) -> bool {
+/// Returns the inode and the `fdinfo` of the first `limit` descriptors of a process. Blocks.
+fn descriptors(number: u32, limit: usize) -> impl Iterator<Item = (u64, String)> {
+    let dir = fs::read_dir(format!("/proc/{number}/fdinfo"));
+    dir.into_iter().flatten().take(limit).filter_map(|entry| {
+        let info = fs::read_to_string(entry.ok()?.path()).ok()?;
+        let ino = info
+            .lines()
+            .find_map(|it| it.strip_prefix("ino:\t"))?
+            .parse()
+            .ok()?;
+        Some((ino, info))
+    })
+}
+
+/// Whether the thread belongs to the holder of one of the `locks`, each a process and an inode, or to a descendant of it.
+/// Returns `None` if `/proc` does not tell.
+///
+/// In `(flock 9; work) 9>FILE`, the process that takes the lock exits at once, and the lock stays with the descriptor.
+/// So each process that has the file open counts as a holder too.
+pub(crate) async fn works_under(
+    thread: Option<NonZeroU32>,
+    locks: Vec<(u32, u64)>,
+) -> Option<bool> {
+    let status = |number: u32| read(&format!("/proc/{number}/status"));
     let find = move || {
-        let (number, ino) = (number_in_proc(NonZeroU32::new(process)?)?, ino.to_string());
-        let is_mapping = |line: &str| {
+        let own = numbers(&status(number_in_proc(thread?)?)?, "Tgid:").next();
+        let parent = |child: &u32| numbers(&status(*child)?, "PPid:").find(|it| *it != 0);
+        let lineage = Vec::from_iter(std::iter::successors(own, parent).take(MAX_GENERATIONS));
+        let mut holders = locks
+            .iter()
+            .filter_map(|it| number_in_proc(NonZeroU32::new(it.0)?));
+        let files = BTreeSet::from_iter(locks.iter().map(|it| it.1));
+        let mut open = lineage
+            .iter()
+            .flat_map(|it| descriptors(*it, USUAL_DESCRIPTORS));
+        Some(holders.any(|it| lineage.contains(&it)) || open.any(|it| files.contains(&it.0)))
+    };
+    let found = tokio::time::timeout(PROC_TIMEOUT, tokio::task::spawn_blocking(find)).await;
+    found.ok()?.ok()?
+}
+
+/// Returns the inodes that `is_wanted` selects, and of which the process has dirty pages in a shared, writable mapping.
+/// Returns `None` after a timeout.
+pub(crate) async fn files_with_stores(
+    process: u32,
+    is_wanted: impl Fn(u64) -> bool + Send + 'static,
+) -> Option<BTreeSet<u64>> {
+    let find = move || {
+        let number = number_in_proc(NonZeroU32::new(process)?)?;
+        let mapped = |line: &str| {
             let mut fields = line.split(' ');
-            let mode = fields.nth(1).unwrap_or_default();
-            mode.contains('w') && mode.ends_with('s') && fields.nth(2) == Some(&ino)
+            fields
+                .nth(1)
+                .filter(|mode| mode.contains('w') && mode.ends_with('s'))?;
+            fields.nth(2)?.parse().ok().filter(|ino| is_wanted(*ino))
         };
+        // A process that closes a file in exec has no mappings yet, and holds a lock that a read of `maps` would wait for.
+        numbers(&read(&format!("/proc/{number}/status"))?, "VmExe:").find(|kib| *kib > 0)?;
         // Unlike `smaps`, this visits no page.
         read(&format!("/proc/{number}/maps"))?
             .lines()
-            .find(|it| is_mapping(it))?;
-        let mut is_inside = false;
-        let is_dirty = |line: &str| {
-            is_inside = is_mapping(line) || (is_inside && !line.starts_with("VmFlags:"));
-            is_inside && line.contains("_Dirty:") && !line.ends_with(" 0 kB")
-        };
-        Some(
-            read(&format!("/proc/{number}/smaps"))?
-                .lines()
-                .any(is_dirty),
-        )
+            .find_map(mapped)?;
+        let (mut current, mut dirty) = (None, BTreeSet::new());
+        for line in read(&format!("/proc/{number}/smaps"))?.lines() {
+            current = mapped(line).or(current.filter(|_| !line.starts_with("VmFlags:")));
+            dirty.extend(current.filter(|_| line.contains("_Dirty:") && !line.ends_with(" 0 kB")));
+        }
+        Some(dirty)
     };
     let found = tokio::time::timeout(PROC_TIMEOUT, tokio::task::spawn_blocking(find)).await;
-    matches!(found, Ok(Ok(Some(true))) | Err(_))
+    Some(found.ok()?.ok()?.unwrap_or_default())
 }
 
 /// Returns the CPU time of a thread. The kernel takes no lock for this, so the call does not block.

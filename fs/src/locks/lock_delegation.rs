@@ -59,10 +59,7 @@ impl LockManager {
             match origin {
                 Origin::Granted => this.hold_delegation(&file, &recalled).await,
                 Origin::Suspected => {}
-                Origin::Inherited => {
-                    let inode = Vec::from_iter(this.inodes.peek(id));
-                    this.await_inherited_stores(inode).await;
-                }
+                Origin::Inherited => this.await_inherited_stores(this.inodes.open()).await,
             }
             Box::pin(this.return_delegation(&file)).await;
             Box::pin(this.sync_locks(&file)).await;

@@ -2,6 +2,7 @@
 //! A lock lasts as long as the mount's session. See "File locks" in docs/internals/leases.md.
 
 mod lock_delegation;
+mod lost;
 mod release;
 mod shared_memory;
 mod stores;
@@ -220,7 +221,7 @@ impl LockManager {
         };
         self.check_not_evicted(handle)?;
         if !lock.exclusive {
-            self.note_unlock(file, lock.owner).await;
+            self.note_unlock(file, |owner, _| owner == lock.owner).await;
         }
         let mut is_stale = self.may_be_stale(file);
         if is_stale && self.can_decide_locally(&mut self.locks.table.lock(), file) {
@@ -329,11 +330,10 @@ impl LockManager {
 
     /// Commits the file's buffered data for the next holder. A failure is reported by fsync and close.
     async fn commit_locked_data(&self, file: &LockedFile<'_>) {
-        let Some(inode) = self.inodes.peek(file.id) else {
-            return;
-        };
         self.write_stores_back(file).await;
-        self.flusher.write_out(&inode).await;
+        if let Some(inode) = self.inodes.peek(file.id) {
+            self.flusher.write_out(&inode).await;
+        }
     }
 
     /// Drops cached pages that may predate the last holder's writes: a mount whose lease lapsed misses invalidations.

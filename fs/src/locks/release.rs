@@ -75,6 +75,8 @@ impl LockManager {
         }) {
             return Ok(());
         }
+        let _turn = file.gate.turn.lock().await;
+        self.note_unlock(file, &ends).await;
         let rest = |state: &mut FileState| {
             let stays = |lock: &&FileLock| {
                 let handle = state.handles.get(&lock.owner);
@@ -90,23 +92,23 @@ impl LockManager {
         file: &LockedFile<'_>,
         range: FileLock,
     ) -> Result<()> {
+        let _turn = file.gate.turn.lock().await;
+        self.note_unlock(file, |owner, _| owner == range.owner)
+            .await;
         Box::pin(self.reduce_locks(file, Some(range.owner), |state| {
             ranges::without(state.locks(), &range)
         }))
         .await
     }
 
-    /// Replaces the file's locks with the part that `rest` returns. It may split a lock of the owner `splitting`.
+    /// Replaces the file's locks with the part that `rest` returns. It may split a lock of the owner `splitting`. The
+    /// caller holds the file's turn.
     async fn reduce_locks(
         self: &Arc<Self>,
         file: &LockedFile<'_>,
         splitting: Option<u64>,
         rest: impl FnOnce(&mut FileState) -> Vec<FileLock>,
     ) -> Result<()> {
-        let _turn = file.gate.turn.lock().await;
-        if let Some(owner) = splitting {
-            self.note_unlock(file, owner).await;
-        }
         let locks = {
             let mut table = self.locks.table.lock();
             let locks = rest(table.file(file.id));

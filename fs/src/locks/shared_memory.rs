@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use nix::errno::Errno;
 
+use crate::cache::inode::Inode;
 use crate::errno::Result;
 use crate::locks::LockManager;
 use crate::session::lock_table::LockedFile;
@@ -41,6 +42,14 @@ impl LockManager {
 
     pub(super) fn is_presence(&self, file: &LockedFile<'_>, lock: &FileLock) -> bool {
         is_presence(lock, || self.name_of(file))
+    }
+
+    /// Whether a process of this mount has a presence lock on the file, so that no other mount uses it.
+    pub(super) fn is_shared_memory(&self, inode: &Inode) -> bool {
+        let locks = self.locks.locks_on(inode.id);
+        locks
+            .iter()
+            .any(|it| is_presence(it, || inode.reference().name))
     }
 
     pub(super) fn is_open_on_both(&self, file: &LockedFile<'_>, held: &FileLock) -> bool {

@@ -1,13 +1,15 @@
 //! Writes the stores of a mapping back before another mount can take their lock (docs/adr/0097).
 //!
-//! FUSE offers that only by dropping the file's pages. So the mount first asks `/proc` whether the former holder has any stores.
+//! FUSE offers that only by dropping the file's pages. So the mount first asks `/proc` in which files the former holder has any
+//! stores. A lock may guard other files than its own, so all files of the mount count.
 
 use std::sync::Arc;
 
 use ozone_macros::boxed_async;
 
 use crate::cache::inode::Inode;
-use crate::host::processes::has_stores;
+use crate::host::processes::files_with_stores;
+use crate::kernel::Stale;
 use crate::locks::LockManager;
 use crate::session::lock_table::LockedFile;
 
@@ -16,23 +18,28 @@ const MAX_UNLOCKERS: usize = 256;
 
 #[boxed_async]
 impl LockManager {
-    /// Precedes an unlock or a downgrade by `owner`. At a close, the kernel writes the stores back by itself. The caller holds
-    /// the file's turn.
-    pub(super) async fn note_unlock(&self, file: &LockedFile<'_>, owner: u64) {
-        let inode = self.inodes.peek(file.id);
-        let Some(unlockers) = inode.as_ref().and_then(|it| it.unlockers()) else {
-            return;
-        };
-        let locks = file.with(|state| state.locks().to_vec());
+    /// Precedes an unlock or a downgrade by the owners that `ends` selects by owner and handle. The caller holds the file's turn.
+    pub(super) async fn note_unlock(&self, file: &LockedFile<'_>, ends: impl Fn(u64, u64) -> bool) {
+        let (locks, processes) = file.with(|state| {
+            let is_ending =
+                |owner: u64| state.handles.get(&owner).is_some_and(|it| ends(owner, *it));
+            let held = state
+                .locks()
+                .iter()
+                .filter(|it| it.exclusive && is_ending(it.owner));
+            (
+                state.locks().to_vec(),
+                Vec::from_iter(held.map(|it| it.pid)),
+            )
+        });
         // No other mount uses such a file.
-        if locks.iter().any(|it| self.is_presence(file, it)) {
+        if processes.is_empty() || locks.iter().any(|it| self.is_presence(file, it)) {
             return;
         }
-        if unlockers.lock().len() >= MAX_UNLOCKERS {
+        if file.with(|state| state.unlockers.len()) >= MAX_UNLOCKERS {
             self.write_stores_back(file).await;
         }
-        let held = locks.iter().filter(|it| it.owner == owner && it.exclusive);
-        unlockers.lock().extend(held.map(|it| it.pid));
+        file.with(|state| state.unlockers.extend(processes));
     }
 
     /// Waits for the write-back of those stores to `files` whose unlock the last server may have seen.
@@ -45,16 +52,36 @@ impl LockManager {
         }
     }
 
-    /// The caller holds the file's turn.
+    /// Does what `msync` does for each file to which the former holders of locks on `file` have stored. The caller holds its turn.
     pub(super) async fn write_stores_back(&self, file: &LockedFile<'_>) {
-        let inode = self.inodes.peek(file.id);
-        let Some(unlockers) = inode.as_ref().and_then(|it| it.unlockers()) else {
+        let processes = file.with(|state| std::mem::take(&mut state.unlockers));
+        if self.locks.is_lost(file.id) {
             return;
-        };
-        let processes = std::mem::take(&mut *unlockers.lock());
+        }
         for process in processes {
-            if has_stores(process, self.mask.toggle(file.id)).await {
-                return self.invalidate_locked_data(file).await;
+            let (inodes, mask) = (self.inodes.clone(), self.mask);
+            let is_ours = move |ino| {
+                inodes
+                    .peek(mask.toggle(ino))
+                    .is_some_and(|it| it.may_be_mapped())
+            };
+            let mut changed = match files_with_stores(process, is_ours).await {
+                Some(numbers) => Vec::from_iter(
+                    numbers
+                        .into_iter()
+                        .filter_map(|it| self.inodes.peek(mask.toggle(it))),
+                ),
+                None => self.inodes.open(),
+            };
+            changed.retain(|it| it.may_be_mapped() && !self.is_shared_memory(it));
+            for inode in changed {
+                let pages = vec![vec![Stale::Inode(inode.id)]];
+                // This waits even in the release of a handle, whose reply does not: the lock must not pass before the stores.
+                self.invalidator.spawn_invalidation(pages).await;
+                // The next holder recalls the data of the locked file by itself.
+                if inode.id != file.id {
+                    self.flusher.write_out(&inode).await;
+                }
             }
         }
     }

@@ -6,6 +6,7 @@ use nix::errno::Errno;
 use ozone_macros::boxed_async;
 
 use crate::errno::Result;
+use crate::host::caller::Caller;
 use crate::locks::OpenFile;
 use crate::vfs::Vfs;
 use crate::wire::FileLock;
@@ -28,6 +29,16 @@ impl Vfs {
         self.lock_manager
             .lock(open, bucket, lock, uid, blocking, interrupted)
             .await
+    }
+
+    /// See [`crate::locks::LockManager::may_have_lost_locks`].
+    pub(crate) fn may_have_lost_locks(&self) -> bool {
+        self.lock_manager.may_have_lost_locks()
+    }
+
+    /// See [`crate::locks::LockManager::check_caller`].
+    pub(crate) async fn check_locks_of(&self, caller: &Caller) -> Result<()> {
+        self.lock_manager.check_caller(caller).await
     }
 
     /// See [`crate::locks::LockManager::test_lock`].

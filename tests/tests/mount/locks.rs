@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use ozone_tests::Cluster;
 use ozone_tests::cluster::{Paused, SecondMount};
+use ozone_tests::content::write_durably;
 
 use self::program::{Program, wait_until};
 
@@ -98,6 +99,41 @@ fn the_next_holder_of_a_lock_sees_the_stores_of_a_mapping() {
         }
         program.run(&format!("lock('{kind}', 'none')"));
     }
+}
+
+#[test]
+fn the_next_holder_of_a_lock_file_sees_the_stores_to_another_file() {
+    let two = TwoMounts::shared();
+    write_durably(&two.buckets[0].join("lock.data"), &[0]).unwrap();
+    let programs = two.open("lock", [0, 1]);
+    for program in &programs {
+        program.run("map_file(os.open(path + '.data', os.O_RDWR))");
+    }
+    let releases = ["lock('flock', 'none')", "os.close(fd) or start()"];
+    for (count, release) in releases.repeat(6).into_iter().enumerate() {
+        let program = &programs[(count + count / 4) % 2];
+        program.run("lock('flock', 'write', wait=True)");
+        assert_eq!(program.eval("mapped[0]"), count.to_string());
+        program.run(&format!("store(0, chr({})) or {release}", count + 1));
+    }
+}
+
+#[test]
+fn an_exec_ends_the_locks_of_the_descriptors_that_it_closes() {
+    let two = TwoMounts::shared();
+    let [next, holder] = two.open("file", [0, 1]);
+    // A lock of another kind, which keeps the file's locks at the OM.
+    next.run("lock('flock', 'read')");
+    holder
+        .run("write('-') or os.fsync(fd) or map_file() or lock('fcntl', 'write') or store(0, 'x')");
+    assert_eq!(
+        holder.eval("os.execv('/bin/echo', ['echo', 'replaced'])"),
+        "replaced"
+    );
+    assert_eq!(
+        next.eval("lock('fcntl', 'write', wait=True) or read()"),
+        "x"
+    );
 }
 
 #[test]

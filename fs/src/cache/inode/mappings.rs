@@ -2,7 +2,6 @@
 //!
 //! FUSE reports no `mmap`, so that is each file from its first open with `O_RDWR`.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -36,8 +35,6 @@ pub(crate) struct Mappings {
     merges: AtomicU32,
     /// Whether a write-back was refused since the last fsync.
     has_lost_stores: AtomicBool,
-    /// The processes that have given up an exclusive lock, and whose stores may still be in the kernel.
-    unlockers: Mutex<BTreeSet<u32>>,
 }
 
 /// Counts an operation until it is dropped.
@@ -135,11 +132,6 @@ impl Inode {
         if let Some(mappings) = self.mappings() {
             mappings.has_lost_stores.store(are_lost, Ordering::Relaxed);
         }
-    }
-
-    /// Returns `None` if the file cannot have stores.
-    pub(crate) fn unlockers(&self) -> Option<&Mutex<BTreeSet<u32>>> {
-        self.mappings().map(|it| &it.unlockers)
     }
 
     /// Prepares a change of the bases of `bytes`. Only a write-back has no `index`.

@@ -5,8 +5,9 @@ pub(crate) mod ranges;
 mod record;
 mod waiters;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dashmap::DashSet;
@@ -29,7 +30,20 @@ pub(crate) struct Locks {
     pub(crate) table: Mutex<Table>,
     /// Files whose locks ended with a session while processes still rely on them. Changed only under `table`.
     lost: DashSet<u64>,
+    /// Whether the table has any lock, and whether `lost` has any file. Each change of a file asks, so these need no mutex.
+    has_any: AtomicBool,
+    has_lost: AtomicBool,
     ledger: Ledger,
+}
+
+/// A process that has locked a file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Holder {
+    pub(crate) file: u64,
+    pub(crate) bucket: Option<u64>,
+    /// 0 outside of the mount's PID namespace.
+    pub(crate) pid: u32,
+    pub(crate) uid: u32,
 }
 
 /// The state of [`Locks`].
@@ -72,6 +86,8 @@ pub(crate) struct FileState {
     /// Until this time, the release of a closed handle with locks may be in flight.
     pub(crate) closing_until: Duration,
     pub(crate) delegation: Option<Delegation>,
+    /// The processes that have given up an exclusive lock, and whose stores through mappings may still be in the kernel.
+    pub(crate) unlockers: BTreeSet<u32>,
     gate: Arc<Gate>,
     /// Number of [`LockedFile`]s.
     users: usize,
@@ -145,6 +161,46 @@ impl Locks {
         self.lost.contains(&id)
     }
 
+    /// Returns the locks that processes of this mount hold on the file.
+    pub(crate) fn locks_on(&self, id: u64) -> Vec<FileLock> {
+        let table = self.table.lock();
+        table
+            .files
+            .get(&id)
+            .map(|it| it.locks.clone())
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn has_any(&self) -> bool {
+        self.has_any.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn has_lost(&self) -> bool {
+        self.has_lost.load(Ordering::Acquire)
+    }
+
+    /// Follows each change of the locks, under the mutex of `table`.
+    fn summarize(&self, table: &Table) {
+        self.has_any.store(table.count > 0, Ordering::Release);
+        self.has_lost
+            .store(!self.lost.is_empty(), Ordering::Release);
+    }
+
+    /// Returns the holders of the locks that other mounts respect.
+    pub(crate) fn holders(&self) -> Vec<Holder> {
+        let (table, mut holders) = (self.table.lock(), Vec::new());
+        for (id, file) in table.files.iter().filter(|(_, it)| it.bucket.is_some()) {
+            holders.extend(file.locks.iter().map(|lock| Holder {
+                file: *id,
+                bucket: file.bucket,
+                pid: lock.pid,
+                uid: file.uid_of(lock.owner).unwrap_or(0),
+            }));
+        }
+        holders.dedup();
+        holders
+    }
+
     /// Marks all locks as lost. Runs after the session is marked as expired and before the next one is used, so a
     /// grant is safe if it checks its session under `table`. Returns the files that have lost locks.
     pub(crate) fn lose(&self) -> Vec<u64> {
@@ -154,7 +210,7 @@ impl Locks {
             file.delegation.iter_mut().for_each(Delegation::recall);
             (file.stored, file.uncertain) = (Vec::new(), false);
             if file.bucket.is_some() && !file.locks.is_empty() && self.lost.insert(*id) {
-                tracing::error!(inode = id, "locks expired with the session: the file's descriptors fail until they are closed");
+                tracing::error!(inode = id, "locks expired with the session: the file's descriptors, and all changes by the holders, fail until those have unlocked or closed it");
                 files.push(*id);
                 self.record(*id, file);
             }
@@ -163,6 +219,7 @@ impl Locks {
             }
             !file.is_unused()
         });
+        self.summarize(&table);
         files
     }
 }
@@ -306,6 +363,7 @@ impl LockedFile<'_> {
         table.count += locks.len();
         table.count -= std::mem::replace(&mut table.file(self.id).locks, locks).len();
         table.recount(self.id, usize::saturating_add);
+        self.locks.summarize(table);
         self.locks.record(self.id, table.file(self.id));
         self.gate.changed.notify_waiters();
     }

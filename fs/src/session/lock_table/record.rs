@@ -66,6 +66,7 @@ impl Locks {
             table.recount(id, usize::saturating_add);
             files.push((id, record.bucket));
         }
+        self.summarize(&table);
         files
     }
 }

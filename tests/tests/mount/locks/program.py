@@ -69,9 +69,9 @@ def sql(statement, times=1):
     return row and row[0]
 
 
-def map_file():
+def map_file(other=None):
     global mapped
-    mapped = mmap.mmap(fd, 0)
+    mapped = mmap.mmap(other or fd, 0)
 
 
 def store(at, text):

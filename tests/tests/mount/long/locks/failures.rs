@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use ozone_tests::cluster::{EVICTION_TIMEOUT, Paused, SecondMount};
+use ozone_tests::content::write_durably;
 use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
 
 use crate::locks::program::{Program, wait_until};
@@ -74,6 +75,44 @@ fn refused_locks_evict_a_paused_holder_whose_descriptors_then_fail_until_they_ar
     // "mid" may have been committed before the stop.
     assert!(content == "old" || content == "mid", "{content}");
     assert_eq!(alone.eval("read()"), content);
+}
+
+#[test]
+fn a_job_that_has_lost_its_lock_changes_no_other_file() {
+    let two = start();
+    let [next, holder, shell] = two.open("lock", [0, 1, 1]);
+    let [bystander] = two.open("unrelated", [1]);
+    let sums = two.buckets.each_ref().map(|it| it.join("sum"));
+    write_durably(&sums[0], b"100").unwrap();
+    let sum = sums[1].display();
+    holder.run(&format!(
+        "globals().update(out=os.open('{sum}', os.O_WRONLY))"
+    ));
+    holder.run("lock('fcntl', 'write')");
+    // This lock outlives the process that has taken it.
+    shell.run("os.set_inheritable(fd, True) or os.system(f'flock {fd}') or None");
+    let paused = Paused::new(two.second.pid());
+    next.run("lock('fcntl', 'write', wait=True)");
+    write_durably(&sums[0], b"110").unwrap();
+    // This reaches the mount before it learns of the loss.
+    holder.send(&format!("os.unlink('{sum}')"));
+    drop(paused);
+    assert_eq!(holder.reply(), "EIO");
+    assert_eq!(holder.eval("os.write(out, b'101')"), "EIO");
+    let save = |name: &str| {
+        format!(
+            "os.system('echo 101 >{sum}.{name} && mv {sum}.{name} {sum}.done') and 'failed' or None"
+        )
+    };
+    for job in [&holder, &shell] {
+        assert_eq!(job.eval(&save("new")), "failed");
+    }
+    bystander.run(&save("other"));
+    assert_eq!(std::fs::read(&sums[0]).unwrap(), b"110");
+    for job in [&holder, &shell] {
+        job.eval("os.close(fd)");
+    }
+    wait_until("the locks have ended", || holder.eval(&save("new")) == "ok");
 }
 
 #[test]
