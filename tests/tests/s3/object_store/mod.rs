@@ -57,6 +57,13 @@ fn keys_are_not_normalised_as_paths() {
     assert_eq!(fixture.list(&query), ["a", "a-", "a-b/", "a/"]);
     let query = [("list-type", "2"), ("prefix", "a/"), ("delimiter", "/")];
     assert_eq!(fixture.list(&query), ["a/", "a/b", "a//", "a/b/"]);
+    for (index, key) in sorted.iter().enumerate() {
+        let (next, rest) = (("max-keys", "2"), &sorted[index + 1..]);
+        let page = &rest[..rest.len().min(2)];
+        let second_version = [("list-type", "2"), ("start-after", key), next];
+        assert_eq!(fixture.list(&second_version), page, "after {key:?}");
+        assert_eq!(fixture.list(&[("marker", key), next]), page, "{key:?}");
+    }
     let long = fixture.call("PUT", &"x".repeat(1025), b"");
     assert_eq!((long.status, long.code()), (400, "KeyTooLongError"));
     let reserved = fixture.call("PUT", ".snapshot/x", b"");
