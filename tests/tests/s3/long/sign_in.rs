@@ -22,7 +22,10 @@ fn a_team_gets_a_bucket_by_its_claims_and_no_claim_takes_an_existing_user() {
 #[test]
 fn the_rules_that_a_leaving_administrator_has_set_are_named() {
     let mut options = options();
-    options.properties.push(("ozone.administrators", "games"));
+    options.properties.extend([
+        ("ozone.administrators", "games"),
+        ("ozone.security.allow.other.users", "true"),
+    ]);
     let mut cluster = Daemons::with_oms(options, 1);
     let gateway = Gateway::start(&cluster, "root");
     run(&cluster, &gateway, "sign_in.py", &["rules_of_games"]);

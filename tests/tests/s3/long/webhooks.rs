@@ -43,7 +43,7 @@ fn run(mut cluster: Daemons, step: &str) -> Daemons {
 fn start(oms: usize) -> Daemons {
     let options = DaemonOptions {
         properties: vec![
-            ("ozone.acl.enabled", "true"),
+            ("ozone.security.allow.other.users", "true"),
             ("ozone.audit.dir", "{dir}/audit"),
         ],
         ..DaemonOptions::single_replica()
