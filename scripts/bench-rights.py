@@ -86,7 +86,7 @@ def main():
     }
     with tempfile.TemporaryDirectory() as scratch, contextlib.ExitStack() as stack:
         os.chmod(scratch, 0o755)
-        old = Cluster(baseline, Path(scratch, "old"), stack)
+        old = Cluster(baseline, Path(scratch, "old"), stack, "--set", "ozone.acl.enabled=false")
         new = Cluster(ozone, Path(scratch, "new"), stack, "--no-recon", "--set", "ozone.acl.enabled=true")
         new.sh("bucket setquota --space-quota 100GB --namespace-quota 10000000 vol1/bucket1")
         new.sh(f"volume addacl -a user:{USER.pw_name}:rl vol1")

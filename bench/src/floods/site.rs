@@ -104,7 +104,6 @@ impl Site {
                 created.map_err(io_error("create", &home))?;
             }
         }
-        cluster.succeed(&["sh", "volume", "create", "s3v"]);
         // The gateway logs to the terminal.
         cluster.environment.push(("OZONE_LOGLEVEL", "error".into()));
         let gateway = Gateway::start(&cluster, "bob");

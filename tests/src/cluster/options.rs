@@ -51,6 +51,12 @@ impl ClusterOptions {
         }
     }
 
+    /// Switches the OM's check of rights off, so that every user may do nearly everything.
+    #[must_use]
+    pub fn without_acls(self) -> Self {
+        self.with("ozone.acl.enabled=false")
+    }
+
     /// Sets the silence after which a rival evicts a mount.
     #[must_use]
     pub fn evicting_after(mut self, silence: Duration) -> Self {

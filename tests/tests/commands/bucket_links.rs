@@ -60,7 +60,7 @@ fn snapshot_reads_follow_the_current_link_target() {
     let cluster = Cluster::shared();
     let [data, link] = ["data", "link"].map(|name| cluster.unique(name));
     cluster.sh(&format!("volume create {data}"));
-    let s3 = S3::of(&cluster, "bilbo");
+    let s3 = S3::of(&cluster, "root");
     for bucket in ["aaa", "bbb"] {
         cluster.sh(&format!("bucket create -l fso {data}/{bucket}"));
         let file = cluster.mountpoint().join(&data).join(bucket).join("f");

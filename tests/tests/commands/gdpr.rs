@@ -32,7 +32,7 @@ pub(crate) fn start(datanodes: u16, layout: &str) -> (Cluster, S3) {
     });
     cluster.sh("volume create s3v");
     create_buckets(&cluster, layout);
-    let s3 = S3::of(&cluster, "bilbo");
+    let s3 = S3::of(&cluster, "root");
     (cluster, s3)
 }
 

@@ -4,9 +4,9 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::process::Command;
 
-use ozone_tests::Cluster;
 use ozone_tests::cluster::binary;
 use ozone_tests::content::bytes;
+use ozone_tests::{Cluster, ClusterOptions};
 use serde_json::Value;
 
 fn json(cluster: &Cluster, line: &str) -> Value {
@@ -71,7 +71,7 @@ fn a_write_that_a_mount_still_buffers_changes_the_generation() {
 
 #[test]
 fn a_script_runs_as_the_named_user_and_stops_at_its_first_failure() {
-    let cluster = Cluster::shared();
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica().without_acls());
     let (vol, late) = (cluster.volume(), cluster.unique("late"));
     let mut command = Command::new(binary());
     command.args([

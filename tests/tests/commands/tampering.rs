@@ -25,7 +25,7 @@ pub(crate) fn start(datanodes: u16) -> (Cluster, S3) {
     for bucket in ["-k ozone-default s3v/named", "-g s3v/gdpr", "s3v/plain"] {
         cluster.sh(&format!("bucket create -t RATIS -r THREE {bucket}"));
     }
-    let s3 = S3::of(&cluster, "bilbo");
+    let s3 = S3::of(&cluster, "root");
     (cluster, s3)
 }
 

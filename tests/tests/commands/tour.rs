@@ -52,10 +52,7 @@ fn the_page_tour_runs_verbatim() {
 
 #[test]
 fn the_page_section_on_several_users_runs_verbatim() {
-    let cluster = Cluster::start(ClusterOptions {
-        sets: vec!["ozone.acl.enabled=true".into()],
-        ..ClusterOptions::default()
-    });
+    let cluster = Cluster::start(ClusterOptions::default());
     let path = format!("{}:/usr/bin:/bin", binary().parent().unwrap().display());
     let output = Command::new("bash")
         .args([

@@ -209,7 +209,7 @@ fn the_other_interfaces_announce_each_upload_append_and_truncation_with_its_orig
     let appended = ozone_fs::fs_with(&cluster, &["-appendToFile", "-", &web], b"three");
     assert!(appended.status.success(), "{appended:?}");
     hdfs.ok(&format!("POST {web}?op=TRUNCATE&newlength=2"));
-    let s3 = S3::of(&cluster, "bilbo");
+    let s3 = S3::of(&cluster, "root");
     cluster.sh(&format!("bucket link {vol}/fso s3v/{link}"));
     assert_eq!(
         s3.call("PUT", &format!("/{link}/object"), b"text").status,
@@ -220,7 +220,7 @@ fn the_other_interfaces_announce_each_upload_append_and_truncation_with_its_orig
         "web 6 root 127.0.0.1 httpfs",
         "web 11 root 127.0.0.1 shell",
         "web 2 root 127.0.0.1 httpfs",
-        "object 4 bilbo 127.0.0.1 s3",
+        "object 4 root 127.0.0.1 s3",
     ];
     await_writes(
         &cluster,

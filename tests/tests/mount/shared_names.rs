@@ -86,7 +86,7 @@ fn a_file_that_another_mount_renames_keeps_its_number_and_its_pages_stay_coheren
 #[test]
 fn concurrent_puts_of_a_key_that_mounts_cache_all_succeed() {
     let shared = shared();
-    let s3 = S3::of(&shared.cluster, "user");
+    let s3 = S3::of(&shared.cluster, "root");
     let key = format!("/{}/dir/key", shared.bucket);
     let put = |size| assert_eq!(s3.call("PUT", &key, &vec![0; size]).status, 200);
     assert_eq!(

@@ -72,7 +72,7 @@ fn a_restored_object_keeps_its_encryption_and_only_valid_digests() {
     let root = sign_in(&Api::of(&cluster), &cluster.create_key("root"));
     let docs = cluster.unique("docs");
     let paths = ["same", "edited"].map(|key| format!("/{docs}/{key}"));
-    let (bucket, s3) = (cluster.bucket("s3v", &docs), S3::of(&cluster, "bilbo"));
+    let (bucket, s3) = (cluster.bucket("s3v", &docs), S3::of(&cluster, "root"));
     let (sse, sum) = (
         ("x-amz-server-side-encryption", "AES256"),
         ("x-amz-checksum-crc32", "NhCmhg=="),

@@ -68,7 +68,7 @@ fn change_parts(key: &mut Watched<'_>) {
 #[test]
 fn every_change_of_content_changes_the_etag() {
     let cluster = Cluster::shared();
-    let s3 = S3::of(&cluster, &cluster.unique("bilbo"));
+    let s3 = S3::of(&cluster, "root");
     let (objects, files) = (&*cluster.unique("objects"), &*cluster.unique("files"));
     assert_eq!(s3.call("PUT", &format!("/{objects}"), b"").status, 200);
     cluster.bucket("s3v", files);
@@ -108,7 +108,7 @@ fn every_change_of_content_changes_the_etag() {
 #[test]
 fn a_conditional_change_fails_after_a_write_that_a_mount_has_only_buffered() {
     let cluster = Cluster::shared();
-    let s3 = S3::of(&cluster, &cluster.unique("bilbo"));
+    let s3 = S3::of(&cluster, "root");
     let files = &*cluster.unique("files");
     let path = cluster.bucket("s3v", files).join("key");
     let key = &*format!("/{files}/key");

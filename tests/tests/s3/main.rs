@@ -5,6 +5,7 @@
 mod arrivals;
 mod audit;
 mod clients;
+mod default_rights;
 mod directories;
 mod etags;
 mod filesystem_buckets;

@@ -16,9 +16,10 @@ fn stored() -> PathBuf {
 }
 
 pub(crate) fn unpack(name: &str, datanodes: u16) -> Cluster {
+    // The stored descriptions show the ACLs as a cluster reports them that does not enforce them.
     let cluster = Cluster::new(ClusterOptions {
         datanodes,
-        ..ClusterOptions::default()
+        ..ClusterOptions::default().without_acls()
     });
     let archive = stored().join(format!("{name}.tar.xz"));
     fs::create_dir(cluster.dir()).unwrap();

@@ -306,7 +306,7 @@ pub const KEYS: &[KeySpec] = &[
     KeySpec::new("ozone.om.kerberos.keytab.file", "", Kind::Text, "The keytab with that principal's key. Without it, the OM accepts no tickets from Hadoop clients."),
     KeySpec::new("hadoop.rpc.protection", "authentication,integrity,privacy", Kind::List, "The levels of protection among which a Hadoop client with a ticket or a token may choose."),
     KeySpec::new("ozone.security.simple.networks", "", Kind::List, "With security on: the networks, such as 10.1.0.0/16, whose Hadoop clients may claim any user name and need no TLS."),
-    KeySpec::new("ozone.acl.enabled", "false", Kind::Bool, "Whether ACLs and bucket policies are enforced. Unless it is set, they are whenever security is on."),
+    KeySpec::new("ozone.acl.enabled", "true", Kind::Bool, "Whether the OM enforces modes, ACLs and bucket policies. Without that, every user of S3, HttpFS or the shell can read and delete all files."),
     KeySpec::unset("ozone.audit.dir", Kind::Dirs, "Directory of the audit logs of the OM, SCM and the S3 gateway. Without it there are none."),
     KeySpec::new("ozone.audit.format", "OZONE", Kind::Choice(&["OZONE", "JSON"]), "Form of a line in the audit log."),
     KeySpec::new("ozone.audit.file.size", "64MB", Kind::Size, "Size at which an audit log is rotated.").above_zero(),

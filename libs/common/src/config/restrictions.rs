@@ -26,7 +26,7 @@ const RESTRICTIONS: &[(&str, &[&str], &str)] = &[
     ("ozone.om.volume.listall.allowed", &["true"], "keep secrets out of the names of volumes"),
     // Ozone's defaults only protect its OM from overload, and generated site files hold them.
     ("ozone.om.max.buckets", &["100000"], "limit the buckets of each volume with ozone sh volume setquota --namespace-quota"),
-    ("ozone.om.user.max.volume", &["1024"], "set ozone.acl.enabled, so that only administrators create volumes"),
+    ("ozone.om.user.max.volume", &["1024"], "only administrators create volumes, unless ozone.acl.enabled is false"),
     ("fs.permissions.umask-mode", &["022", "0022", "002", "0002", "000", "0000"], USE_ACLS),
     ("hadoop.security.auth_to_local", &["DEFAULT"], "put the rules into krb5.conf on the hosts of SCM, the OM and HttpFS"),
     ("ozone.secret.s3.store.provider", &["org.apache.hadoop.ozone.om.s3.LocalS3StoreProvider"], USE_DISKS),

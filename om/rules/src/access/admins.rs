@@ -40,17 +40,12 @@ pub struct AdminConfig {
 impl AdminConfig {
     pub fn from_config(config: &Config) -> Self {
         let own = |key: &str| Some((key.to_owned(), config.own_value(key)?.to_owned()));
-        let switch = if config.is_set(ACL_KEY) {
-            ACL_KEY
-        } else {
-            "ozone.security.enabled"
-        };
         let cluster = config.cluster_copy();
         Self {
             overrides: Setting::list(LIST_KEYS.into_iter().filter_map(own).collect()),
             cluster: cluster.map(|_| only_lists(Setting::list(config.cluster_values()))),
             process_user: Caller::of_process().user,
-            enforces_acls: config.get_bool(switch).unwrap_or(true),
+            enforces_acls: config.get_bool(ACL_KEY).unwrap_or(true),
         }
     }
 

@@ -23,7 +23,7 @@ fn a_link_resolves_to_its_source_in_every_interface() {
         );
         assert_eq!(errno(fs::read_dir(mount.join("s3v/link"))), Errno::ENOENT);
         cluster.sh(&format!("bucket create -l {layout} data/source"));
-        let s3 = S3::of(&cluster, "bilbo");
+        let s3 = S3::of(&cluster, "root");
         assert_eq!(s3.call("HEAD", "/link", b"").status, 200);
         assert_eq!(s3.call("PUT", "/link/dir/key", b"by S3").status, 200);
         let large = vec![7; 3 << 20];

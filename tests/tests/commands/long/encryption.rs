@@ -201,7 +201,7 @@ fn no_server_stores_the_plain_text_of_any_interface() {
         json(&cluster, "bucket info s3v/late")["encryptionKeyName"],
         "team"
     );
-    let mut s3 = S3::of(&cluster, "bilbo");
+    let mut s3 = S3::of(&cluster, "root");
     s3.script_with("encryption.py", &["write"]);
     assert_eq!(
         errno(fs::read(root.join("sse/customer-700"))),

@@ -123,7 +123,7 @@ fn data_of_every_interface_survives_a_kill_and_reaches_no_datanode_in_plain_text
 fn a_copy_follows_the_rule_of_its_destination() {
     let cluster = Cluster::shared();
     let [gdpr, plain] = create_buckets(&cluster, "obs");
-    let s3 = S3::of(&cluster, "bilbo");
+    let s3 = S3::of(&cluster, "root");
     let (source, gdpr_copy) = (format!("/{plain}/source"), format!("/{gdpr}/copy"));
     let content = text("source", 5 * MIB + 9);
     let colour = [("x-amz-meta-colour", "red")];

@@ -6,8 +6,8 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use nix::unistd::User;
-use ozone_tests::Cluster;
 use ozone_tests::cluster::SecondMount;
+use ozone_tests::{Cluster, ClusterOptions};
 
 use super::{ADMIN, MEMBER, OTHER, OWNER, Secure, allowed};
 
@@ -119,7 +119,7 @@ fn a_reader_cannot_change_an_object_that_another_user_is_uploading() {
 
 #[test]
 fn a_mount_does_not_leave_the_check_to_an_om_that_makes_none() {
-    let cluster = Cluster::shared();
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica().without_acls());
     let dir = tempfile::tempdir().unwrap();
     let output = cluster.ozone(&[
         "mount",

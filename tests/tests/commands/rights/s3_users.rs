@@ -13,6 +13,7 @@ fn grants_conditions_and_the_public_access_block_hold_in_the_shell() {
             200
         );
     }
+    secure.ok(OWNER, &format!("fs -chmod 750 /s3v/{team}"));
     secure.ok(
         OWNER,
         &format!("s3 setacl {team} authenticated-read --key key"),

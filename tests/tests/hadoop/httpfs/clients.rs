@@ -52,7 +52,7 @@ fn webhdfs_passes_the_contract_suites() {
 #[test]
 #[ignore = "part of make conformance"]
 fn fsspec_hdfs_and_opendal_read_and_write() {
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::start(ClusterOptions::default().without_acls());
     let mut script = python();
     script.arg(concat!(
         env!("CARGO_MANIFEST_DIR"),

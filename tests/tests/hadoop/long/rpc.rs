@@ -87,7 +87,7 @@ fn every_call_survives_the_loss_of_its_reply() {
 #[ignore = "make conformance"]
 fn the_jar_acts_as_its_user_and_retries_no_refusal() {
     let jvm = Jvm::start();
-    let cluster = Cluster::start(ClusterOptions::default());
+    let cluster = Cluster::start(ClusterOptions::default().without_acls());
     let bucket = cluster.bucket("vol", "bucket");
     for (user, id) in [("root", 0), ("daemon", 1), ("stranger", 65_534)] {
         let users = jvm.class("org.apache.hadoop.security.UserGroupInformation");

@@ -117,6 +117,10 @@ fn an_object_store_has_the_directory_times_default_acls_and_file_handles_of_ext4
         cluster.sh(&format!("bucket create --layout obs {name}"));
         cluster.mountpoint().join(name)
     });
+    // As on ext4, other users can enter.
+    for dir in [&cluster.mountpoint().join("vol"), &one, &two] {
+        fs::set_permissions(dir, Permissions::from_mode(0o755)).unwrap();
+    }
     let second = cluster.mount_again_with("sync");
     let other = second.path().join("vol/two");
     cluster.await_delegation(&one);

@@ -41,7 +41,7 @@ fn writes_beside_a_reader_are_durable_and_corrupt_no_block() {
 #[test]
 fn writing_a_key_does_not_change_a_copy_that_shares_its_block() {
     let cluster = Cluster::shared_with(ClusterOptions::single_replica());
-    let s3 = S3::of(&cluster, "bilbo");
+    let s3 = S3::of(&cluster, "root");
     let name = cluster.unique("bucket");
     let bucket = cluster.bucket("s3v", &name);
     let bytes = create_cached(&bucket.join("one"), 11);

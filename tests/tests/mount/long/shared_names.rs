@@ -140,7 +140,7 @@ fn a_change_that_one_client_has_seen_is_visible_to_all() {
     const CHANGES: usize = 24;
     let shared = shared();
     let [here, there] = &shared.dirs;
-    let (s3, bucket) = (S3::of(&shared.cluster, "user"), &shared.bucket);
+    let (s3, bucket) = (S3::of(&shared.cluster, "root"), &shared.bucket);
     let status = |method, n: usize| s3.call(method, &format!("/{bucket}/{n}"), b"").status;
     let at = |dir: &Path, n: usize| dir.join(n.to_string());
     let [a, b] = [here, there].map(|dir| move |n| exists(&at(dir, n)));

@@ -162,7 +162,7 @@ fn a_user_needs_the_rights_of_the_past_and_manages_only_its_own_snapshots() {
         output.contains("allowed")
     };
     for (layout, bucket) in buckets(&cluster) {
-        sh(&bucket, "umask 022; chmod 777 .; mkdir -p a/b; touch a/f a/b/f; chmod 700 a; mkdir .snapshot/closed
+        sh(&bucket, "umask 022; chmod 755 ..; chmod 777 .; mkdir -p a/b; touch a/f a/b/f; chmod 700 a; mkdir .snapshot/closed
             chmod 755 a; mkdir .snapshot/open");
         for dir in ["a", "a/b"].map(|it| bucket.join(it)) {
             sh(&dir, "ls -l .snapshot; cat .snapshot/closed/f");

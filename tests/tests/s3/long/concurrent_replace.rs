@@ -11,7 +11,7 @@ use ozone_tests::{Cluster, ClusterOptions, ozone_fs};
 fn reads_copies_and_chmod_by_name_succeed_during_replacements() {
     let cluster = Cluster::start(ClusterOptions::default());
     let bucket = cluster.bucket("s3v", "bucket");
-    let s3 = S3::of(&cluster, "bilbo");
+    let s3 = S3::of(&cluster, "root");
     let replace = || {
         fs::write(bucket.join("new"), "content").unwrap();
         fs::rename(bucket.join("new"), bucket.join("key")).unwrap();

@@ -22,7 +22,7 @@ fn key(n: u64) -> String {
 }
 
 fn fill(cluster: &Cluster) -> S3 {
-    let s3 = S3::of(cluster, "bilbo");
+    let s3 = S3::of(cluster, "root");
     assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
     for n in 0..KEYS {
         let put = s3.call("PUT", &format!("/bucket/{}", key(n)), b"content");

@@ -51,7 +51,7 @@ fn shared_blocks_are_freed_with_their_last_key() {
         sets: sets.map(str::to_owned).to_vec(),
         ..ClusterOptions::default()
     });
-    let s3 = S3::of(&cluster, "bilbo");
+    let s3 = S3::of(&cluster, "root");
     assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
     put_concurrently(&cluster, &s3);
     for n in 0..KEYS {
@@ -68,7 +68,7 @@ fn shared_blocks_are_freed_with_their_last_key() {
 #[test]
 fn keys_in_shared_blocks_survive_a_kill() {
     let mut cluster = Cluster::start(ClusterOptions::with_fso_buckets());
-    let mut s3 = S3::of(&cluster, "bilbo");
+    let mut s3 = S3::of(&cluster, "root");
     assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
     put_concurrently(&cluster, &s3);
     cluster.kill9();
@@ -84,7 +84,7 @@ fn keys_in_shared_blocks_survive_a_power_cut() {
         dir: Some(disk.path().join("data")),
         ..ClusterOptions::default()
     });
-    let mut s3 = S3::of(&cluster, "bilbo");
+    let mut s3 = S3::of(&cluster, "root");
     assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
     put_concurrently(&cluster, &s3);
     disk.power_cut(&mut cluster);
@@ -98,7 +98,7 @@ fn keys_in_shared_blocks_survive_a_power_cut() {
 #[test]
 fn keys_in_shared_blocks_of_an_encrypted_bucket_read_back() {
     let cluster = Cluster::start(ClusterOptions::default());
-    let s3 = S3::of(&cluster, "bilbo");
+    let s3 = S3::of(&cluster, "root");
     assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
     cluster.succeed(&["admin", "encryption", "create", "team"]);
     cluster.sh("bucket set-encryption-key s3v/bucket --key team");

@@ -33,7 +33,7 @@ fn setup() -> Fixture {
         sets: sets.map(str::to_owned).to_vec(),
         ..ClusterOptions::default()
     });
-    let s3 = S3::of(&cluster, "bilbo");
+    let s3 = S3::of(&cluster, "root");
     assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
     let file = cluster.scratch().join("file");
     fs::write(&file, bytes(1, SIZE)).unwrap();

@@ -23,7 +23,7 @@ struct Large {
 /// Creates a bucket, and a local file whose size is not a multiple of the part size.
 fn large() -> Large {
     let cluster = Cluster::start(ClusterOptions::default());
-    let s3 = S3::of(&cluster, "bilbo");
+    let s3 = S3::of(&cluster, "root");
     assert_eq!(s3.call("PUT", "/large", b"").status, 200);
     let (file, mib) = (cluster.scratch().join("file"), number("MIB", 24));
     let mut out = BufWriter::new(File::create(&file).unwrap());

@@ -10,7 +10,7 @@ use crate::om_calls::{TIMES, calls};
 #[test]
 fn a_block_object_costs_two_calls_per_put_and_one_per_get() {
     let cluster = Cluster::start(ClusterOptions::default());
-    let s3 = S3::of(&cluster, "bilbo");
+    let s3 = S3::of(&cluster, "root");
     assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
     let content = vec![7; 100 << 10];
     let path = |n: u64| format!("/bucket/{n}");

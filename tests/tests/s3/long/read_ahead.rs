@@ -11,7 +11,7 @@ const SIZE: usize = 3 * RANGE;
 #[test]
 fn a_download_in_ranges_fetches_the_object_about_once() {
     let cluster = Cluster::start(ClusterOptions::single_replica());
-    let (s3, content) = (S3::of(&cluster, "bilbo"), bytes(1, SIZE));
+    let (s3, content) = (S3::of(&cluster, "root"), bytes(1, SIZE));
     assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
     assert_eq!(s3.call("PUT", "/bucket/key", &content).status, 200);
     let before = served_bytes(cluster.om_http());

@@ -61,7 +61,7 @@ impl Model {
         let mut options = ClusterOptions::with_fso_buckets();
         options.sets.extend(sets.map(str::to_owned));
         let cluster = Cluster::start(options);
-        let s3 = S3::of(&cluster, "bilbo");
+        let s3 = S3::of(&cluster, "root");
         assert_eq!(s3.call("PUT", "/bucket", b"").status, 200);
         Self {
             cluster,

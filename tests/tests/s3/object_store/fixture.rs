@@ -32,7 +32,7 @@ impl Fixture {
     fn on(cluster: Cluster) -> Self {
         let address = format!("s3v/{}", cluster.unique("bucket"));
         cluster.sh(&format!("bucket create --layout obs {address}"));
-        let s3 = S3::of(&cluster, &cluster.unique("bilbo"));
+        let s3 = S3::of(&cluster, "root");
         Self {
             cluster,
             s3,

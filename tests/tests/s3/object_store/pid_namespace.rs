@@ -78,7 +78,7 @@ fn a_new_acl_keeps_set_group_id_for_members_and_takes_it_from_the_programs_of_ot
         (inside, "news", "mkdir", "770"),
     ] {
         let script = format!(
-            "{create} it; chown games:mail it; chmod 2770 it
+            "chmod 755 .; {create} it; chown games:mail it; chmod 2770 it
              {namespace} setpriv --reuid games --regid games --groups {group} setfacl -m u:man:rx it
              stat -c %a it; rm -r it"
         );

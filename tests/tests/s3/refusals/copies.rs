@@ -94,7 +94,8 @@ fn a_directory_is_copied_as_its_marker() {
 fn a_slash_is_an_ordinary_character_in_an_object_store() {
     let store = Store::without_bucket("letters");
     let address = format!("s3v/{}", store.bucket);
-    store.sh(&["bucket", "create", "--layout", "obs", &address]);
+    let owner = format!("--user={}", store.s3.id);
+    store.sh(&["bucket", "create", "--layout=obs", &owner, &address]);
     store.put("key/", b"content");
     store.assert_content("key/", b"content");
     store.assert_absent("key");

@@ -16,6 +16,7 @@ fn only_the_owner_changes_the_journal_and_the_leader_trims_it_by_its_age() {
         ..ClusterOptions::single_replica()
     });
     cluster.sh("volume create shared");
+    cluster.sh("volume addacl -a world::r shared");
     cluster.sh("bucket create shared/owned -u bilbo --journal-size 1MB");
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let config = ClientConfig::new(vec![cluster.om_address().to_owned()]);

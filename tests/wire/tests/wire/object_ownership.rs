@@ -8,7 +8,7 @@ use ozone_tests::{Cluster, ClusterOptions};
 
 #[tokio::test]
 async fn only_the_owner_changes_the_object_ownership_while_acls_are_off() {
-    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica().without_acls());
     let vol = cluster.volume();
     cluster.sh(&format!("volume create {vol}"));
     cluster.sh(&format!("bucket create {vol}/owned -u bilbo"));

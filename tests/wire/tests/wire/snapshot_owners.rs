@@ -35,7 +35,7 @@ pub(crate) async fn change_snapshots(
 #[tokio::test]
 async fn only_administrators_exceed_the_limits_of_holds_and_schedules() {
     const DAY_MS: u64 = 86_400_000;
-    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
+    let cluster = Cluster::shared_with(ClusterOptions::single_replica().without_acls());
     let vol = cluster.volume();
     cluster.sh(&format!("volume create {vol}"));
     cluster.sh(&format!("bucket create {vol}/owned -u bilbo"));

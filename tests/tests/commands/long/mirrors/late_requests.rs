@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 
 use ozone_tests::minio::Minio;
+use ozone_tests::{Cluster, ClusterOptions};
 
 use super::stores::Site;
 use ozone_tests::wait::wait_for;
@@ -13,8 +14,8 @@ use std::process::Stdio;
 
 use super::{MIB, MOVES, RUN, mirrored};
 use crate::mirrors::{
-    Host, PATIENCE, Running, TREE, assert_equal, command, exiting_with, interrupt, mirror, script,
-    snapshots,
+    Host, PATIENCE, Running, TREE, assert_equal, command, exiting_with, interrupt, mirror,
+    mirrored_on, script, snapshots,
 };
 
 /// Stands for the address of the proxy in a command line or a marker.
@@ -95,7 +96,9 @@ impl Delayed {
 
 #[test]
 fn a_restore_continues_in_a_bucket_that_was_created_or_fenced_late() {
-    let (cluster, source, _) = mirrored();
+    // With ACLs, a new owner would change the root of the read-only target.
+    let cluster = Cluster::start(ClusterOptions::default().without_acls());
+    let (cluster, source, _) = mirrored_on(cluster);
     cluster.sh("bucket update vol/target --user the-owner");
     // The creation names the owner, and the fence names the origin.
     for (bucket, marker) in [("created", "the-owner"), ("fenced", "/vol/target")] {

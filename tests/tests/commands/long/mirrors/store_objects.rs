@@ -158,6 +158,7 @@ fn an_import_copies_or_names_every_key_of_every_page() {
         assert_eq!(get(s3, &format!("/flat/{key}")), key.as_bytes());
     }
     let tree = cluster.bucket("vol", "tree");
+    script(&tree, "chmod 700 . ..");
     assert_refused(host, "import s3://odd vol/tree", "lacks the 5 entries");
     for key in ["c", "c-d/e/f", "c-d/g"] {
         assert_eq!(fs::read_to_string(tree.join(key)).unwrap(), key);
@@ -168,6 +169,9 @@ fn an_import_copies_or_names_every_key_of_every_page() {
     mirror(host, "restore s3://odd/mirror vol/copy");
     assert_equal(&tree, &tree.with_file_name("copy"), "through the gateway");
 
-    script(&cluster.bucket("s3v", "many"), "seq 1010 | xargs touch");
+    script(
+        &cluster.bucket("s3v", "many"),
+        "chmod 700 .; seq 1010 | xargs touch",
+    );
     assert_eq!(mirror(host, "import s3://many vol/many")["entries"], 1010);
 }

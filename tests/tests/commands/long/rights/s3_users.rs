@@ -57,6 +57,7 @@ fn private_acls_and_denied_tags_hold_in_the_shell() {
     put(&format!("/{closed}"), &[("x-amz-acl", "private")]);
     assert!(!secure.may(MEMBER, &format!("sh key list s3v/{closed}")));
     put(&format!("/{team}"), &[]);
+    secure.ok(OWNER, &format!("fs -chmod 750 /s3v/{team}"));
     secure.ok(
         OWNER,
         &format!("sh bucket addacl -a world::r[DEFAULT] s3v/{team}"),

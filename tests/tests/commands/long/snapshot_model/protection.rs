@@ -41,6 +41,8 @@ impl Model {
         let mut rng = rng();
         let sites = Sites::start(StdRng::from_rng(&mut rng));
         sites.cluster(Source).bucket("vol", "data");
+        // Mirrors go both ways, and neither may lead into a volume that admits more users.
+        fs::create_dir(sites.cluster(Target).mountpoint().join("vol")).unwrap();
         Self {
             sites,
             rng,

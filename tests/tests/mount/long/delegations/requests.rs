@@ -59,7 +59,7 @@ fn needs_few_requests(
 #[test]
 fn a_mount_keeps_buffering_beside_other_clients() {
     let team = Team::start(ClusterOptions::default());
-    let s3 = S3::of(&team.cluster, "user");
+    let s3 = S3::of(&team.cluster, "root");
     let existing = |dir| team.neighbour.join(format!("existing/{dir}"));
     (0..DIRECTORIES).for_each(|dir| fs::create_dir_all(existing(dir)).unwrap());
     fs::create_dir(team.neighbour.join("notes")).unwrap();

@@ -68,7 +68,7 @@ const DIR: &str = "dir";
 /// Tests every ordered pair of interfaces.
 fn matrix(case: &BucketCase) {
     let cluster = Cluster::start(ClusterOptions::default());
-    let s3 = S3::of(&cluster, "bilbo");
+    let s3 = S3::of(&cluster, "root");
     // The gateway creates its volume with the first bucket.
     assert_eq!(s3.call("PUT", "/first", b"").status, 200);
     for command in case.create_commands {

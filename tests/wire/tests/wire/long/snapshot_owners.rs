@@ -15,6 +15,7 @@ async fn only_the_owner_and_administrators_change_the_snapshots_of_a_bucket() {
             "ozone.om.snapshot.rename.allowed=true",
             "ozone.administrators=gandalf",
             "ozone.s3.administrators=saruman",
+            "ozone.acl.enabled=false",
         ]
         .map(str::to_owned)
         .to_vec(),

@@ -18,6 +18,8 @@ async fn calls_run_once_for_the_user_of_their_connection_also_after_a_failover()
     cluster.start_with_oms(3);
     cluster.succeed(&["sh", "volume", "create", "vol"]);
     cluster.succeed(&["sh", "bucket", "create", "vol/tree"]);
+    cluster.succeed(&["sh", "volume", "addacl", "-a", "world::r", "vol"]);
+    cluster.succeed(&["sh", "bucket", "addacl", "-a", "world::rwcdl", "vol/tree"]);
     let mut oms: Vec<_> = (1..=3)
         .map(|n| cluster.om_property("ozone.om.address", n).to_owned())
         .collect();
