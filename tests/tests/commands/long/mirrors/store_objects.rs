@@ -171,7 +171,7 @@ fn an_import_copies_or_names_every_key_of_every_page() {
 
     script(
         &cluster.bucket("s3v", "many"),
-        "chmod 700 .; seq 1010 | xargs touch",
+        "chmod 700 .; umask 077; seq 1010 | xargs touch",
     );
     assert_eq!(mirror(host, "import s3://many vol/many")["entries"], 1010);
 }
