@@ -94,6 +94,8 @@ impl Network {
     /// Starts a new cluster: SCM and the OM on the hub, and each datanode on the host of its number. SCM takes no datanode
     /// for stale during a test.
     pub fn start_servers(&self, cluster: &mut Daemons) {
+        // A server cannot see the user of a socket in another namespace, and would refuse it.
+        cluster.set("ozone.security.allow.other.users", "true");
         cluster.set("ozone.scm.stale.node.interval", "5m");
         cluster.set("ozone.scm.dead.node.interval", "10m");
         let hub = self.subnet.address(HUB).to_string();

@@ -88,7 +88,10 @@ impl Cluster {
             temp: cluster_dir("ozone-failover-"),
         };
         fs::create_dir(cluster.dir().join("logs")).unwrap();
-        site::write(&cluster.site_file(), &cluster.site());
+        let mut settings = cluster.site();
+        // A server cannot see the user of a socket in another namespace, and would refuse it.
+        settings.insert("ozone.security.allow.other.users".into(), "true".into());
+        site::write(&cluster.site_file(), &settings);
         clock::build_library(cluster.dir());
         cluster.start_servers();
         for bucket in buckets {
