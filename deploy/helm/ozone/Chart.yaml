@@ -1,5 +1,5 @@
 apiVersion: v2
 name: ozone
 description: A POSIX filesystem and an object store over the same bytes
-version: 0.6.0
-appVersion: 0.6.0
+version: 0.7.0
+appVersion: 0.7.0
