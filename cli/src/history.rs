@@ -9,8 +9,8 @@ use jiff::tz::TimeZone;
 use ozone_client::journal::{Cursor, JournalReader, Selection, Start, kind_name, operation_name};
 use ozone_client::wire::journal::{JournalEntry, JournalKind, JournalOperation};
 use ozone_common::config::Config;
-use ozone_common::names::printable;
 use ozone_common::request;
+use ozone_common::terminal::printable;
 use ozone_common::units::parse_duration_with_unit;
 use ozone_common::waiting::Wait;
 use serde::Serialize;
@@ -111,7 +111,7 @@ impl HistoryArgs {
                 continue;
             }
             search = None;
-            print(String::from_iter(lines.into_iter().map(|it| it + "\n")).as_bytes()).await?;
+            print(&String::from_iter(lines.into_iter().map(|it| it + "\n"))).await?;
             if page.is_at_end && !self.follow {
                 break;
             }

@@ -5,11 +5,11 @@ use std::process::ExitCode;
 use futures::future::LocalBoxFuture;
 use jiff::Timestamp;
 use ozone_client::Objects;
-use ozone_client::objects::{DeletedFilter, KeyName};
-use ozone_client::wire::undelete::{DeletedEntry, Progress};
+use ozone_client::objects::{DeletedFilter, DeletedListing, KeyName};
+use ozone_client::wire::undelete::{DeletedEntry, Progress, SkippedName};
 use ozone_common::config::Config;
-use ozone_common::names::printable;
 use ozone_common::request;
+use ozone_common::terminal::printable;
 use ozone_common::waiting::Wait;
 use serde::Serialize;
 
@@ -67,7 +67,10 @@ impl UndeleteArgs {
         }
         let to = self.new_key(shell, &address).await?;
         let objects = shell.client(&address).await?.objects();
-        let mut entries = objects.all_deleted(name, usize::MAX).await?;
+        let DeletedListing {
+            mut entries,
+            missing,
+        } = objects.all_deleted(name, usize::MAX).await?;
         let filter = DeletedFilter {
             since_ms: self.since.map(Timestamp::as_millisecond),
             id: self.id,
@@ -82,14 +85,19 @@ impl UndeleteArgs {
                 self.path
             )));
         }
-        let mut older = 0;
+        let (mut older, mut lacking) = (0, Vec::new());
         if !self.purge {
             let choice = filter.choose(name.key, entries, !to.is_empty());
             (entries, older) = (choice.entries, choice.older);
+            lacking = filter.lacking(name.key, &entries, &missing);
         }
         let (report, outcome) = self.change(objects, (name, &to), &entries).await;
-        self.print_report(&Report { older, ..report }, outcome)
-            .await
+        let report = Report {
+            missing: Vec::from_iter(lacking.into_iter().map(|it| Skipped::of(name, it))),
+            older,
+            ..report
+        };
+        self.print_report(&report, outcome).await
     }
 
     /// Returns the key of `--to`, or an empty one.
@@ -147,12 +155,10 @@ impl UndeleteArgs {
                 wait.because(format_args!("{handled} of {all} names are done"));
             }
             report.changed += u64::from(progress.changed);
+            let skipped = progress.skipped.into_iter();
             report
                 .skipped
-                .extend(progress.skipped.into_iter().map(|it| Skipped {
-                    path: full_path(name, &it.path),
-                    reason: it.reason,
-                }));
+                .extend(skipped.map(|it| Skipped::of(name, it)));
         };
         let outcome = match self.purge {
             true => objects.purge_deleted(name, entries, add).await,
@@ -166,8 +172,10 @@ impl UndeleteArgs {
         if self.json {
             print_json(report).await?;
         } else {
-            for Skipped { path, reason } in &report.skipped {
-                print_stderr(&printable(&format!("skipped {path}: {reason}")));
+            for (label, names) in [("skipped", &report.skipped), ("missing", &report.missing)] {
+                for Skipped { path, reason } in names {
+                    print_stderr(&printable(&format!("{label} {path}: {reason}")));
+                }
             }
             let verb = if self.purge { "Purged" } else { "Restored" };
             if outcome.is_ok() || report.changed > 0 {
@@ -182,6 +190,12 @@ impl UndeleteArgs {
             }
         }
         outcome?;
+        if !report.missing.is_empty() {
+            return Err(CliError::Failed(format!(
+                "{} is incomplete, because some of its deleted files have expired or were purged early to free space: restore those from a snapshot or a mirror",
+                self.path
+            )));
+        }
         match report.skipped.len() as u64 {
             0 => Ok(()),
             skipped => Err(CliError::Failed(format!("Skipped {}.", count(skipped)))),
@@ -215,6 +229,8 @@ struct Listed<'a> {
 struct Report {
     changed: u64,
     skipped: Vec<Skipped>,
+    /// The names of the same deletion that are no longer kept.
+    missing: Vec<Skipped>,
     older: usize,
 }
 
@@ -222,4 +238,13 @@ struct Report {
 struct Skipped {
     path: String,
     reason: String,
+}
+
+impl Skipped {
+    fn of(name: KeyName<'_>, skipped: SkippedName) -> Self {
+        Self {
+            path: full_path(name, &skipped.path),
+            reason: skipped.reason,
+        }
+    }
 }

@@ -5,8 +5,8 @@ use std::fmt;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use ozone_common::names::printable;
 use ozone_common::report;
+use ozone_common::terminal::printable;
 use ozone_common::units::{rounded_duration, rounded_size};
 use ozone_model::Redundancy;
 use ozone_proto::fsck::{Block, FileExtents, LostFile, RecordLostFilesRequest};

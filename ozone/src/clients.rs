@@ -12,7 +12,7 @@ use ozone_client::wire::monitor::{
 use ozone_client::wire::om::om_request::Body as Request;
 use ozone_client::wire::om::om_response::Body as Reply;
 use ozone_common::config::Config;
-use ozone_common::names::printable;
+use ozone_common::terminal::printable;
 use ozone_common::units::rounded_duration;
 use serde_json::{Value, json};
 
@@ -30,7 +30,7 @@ pub(crate) enum ClientCommand {
         #[command(flatten)]
         service: OmService,
     },
-    /// Ends a session now. Its mount loses its locks and its unsent changes (administrators only)
+    /// Ends a session now. Its mount loses its locks, and keeps unsent files aside (administrators only)
     Evict {
         #[command(flatten)]
         service: OmService,

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
-use ozone_common::names::printable;
+use ozone_common::terminal::printable;
 use ozone_common::waiting::{Observer, Pending};
 use tokio::time::Instant;
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 
-use ozone_common::names::printable;
+use ozone_common::terminal::printable;
 use ozone_proto::monitor::EvictionReport;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

@@ -12,7 +12,7 @@ enum Term {
     /// Matches the name against a pattern, ignoring case if the flag is set.
     Name(Pattern, bool),
     /// Prints the path followed by this terminator.
-    Print(u8),
+    Print(char),
 }
 
 /// Walks the given paths and evaluates the expression for each entry.
@@ -26,7 +26,7 @@ pub(super) async fn find(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
     }
     let mut terms = parse(words)?;
     if !terms.iter().any(|term| matches!(term, Term::Print(_))) {
-        terms.push(Term::Print(b'\n'));
+        terms.push(Term::Print('\n'));
     }
     if paths.is_empty() {
         paths.push(".".to_owned());
@@ -51,8 +51,8 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Vec<Term>> {
                 };
                 Term::Name(Pattern::parse(&pattern)?, ignore_case)
             }
-            "-print" => Term::Print(b'\n'),
-            "-print0" => Term::Print(0),
+            "-print" => Term::Print('\n'),
+            "-print0" => Term::Print('\0'),
             "-a" | "-and" => continue,
             _ => return Err(FsError::Other(format!("Unexpected argument: {word}"))),
         };
@@ -101,8 +101,8 @@ async fn apply(run: &mut Run<'_>, item: &Item, terms: &[Term]) -> Result<()> {
                 }
             }
             Term::Print(end) => {
-                run.bytes(terminal::line(&item.text).as_bytes()).await?;
-                run.bytes(&[*end]).await?;
+                run.text(&format!("{}{end}", terminal::line(&item.text)))
+                    .await?;
             }
         }
     }

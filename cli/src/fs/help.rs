@@ -53,7 +53,7 @@ pub(super) fn usage_error(word: &str, error: &FsError) -> String {
 /// Prints the usage of the named commands, or of all commands.
 pub(super) async fn usage(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
     if words.is_empty() {
-        return run.bytes(all().as_bytes()).await;
+        return run.text(&all()).await;
     }
     for word in words {
         let text = format!("{PREFIX} {}", line(named(&word)?));
@@ -65,10 +65,10 @@ pub(super) async fn usage(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
 /// Prints the descriptions of the named commands, or of all commands.
 pub(super) async fn help(run: &mut Run<'_>, words: Vec<String>) -> Result<()> {
     if words.is_empty() {
-        return run.bytes(all_described().as_bytes()).await;
+        return run.text(&all_described()).await;
     }
     for word in words {
-        run.bytes(described(named(&word)?).as_bytes()).await?;
+        run.text(&described(named(&word)?)).await?;
     }
     Ok(())
 }

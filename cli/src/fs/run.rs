@@ -23,7 +23,7 @@ pub(super) struct Run<'a> {
     /// The exit code if no error was reported.
     pub code: u8,
     failed: bool,
-    out: Vec<u8>,
+    out: String,
 }
 
 impl<'a> Run<'a> {
@@ -33,7 +33,7 @@ impl<'a> Run<'a> {
             resolver,
             code: 0,
             failed: false,
-            out: Vec::new(),
+            out: String::new(),
         }
     }
 
@@ -47,13 +47,14 @@ impl<'a> Run<'a> {
 
     /// Like [`line`](Self::line), for a text with line feeds. Its names must have passed [`terminal::line`].
     pub(super) async fn lines(&mut self, text: &str) -> Result<()> {
-        self.out.extend_from_slice(text.as_bytes());
-        self.out.push(b'\n');
+        self.out.push_str(text);
+        self.out.push('\n');
         self.flush_at(BUFFER_SIZE).await
     }
 
-    pub(super) async fn bytes(&mut self, bytes: &[u8]) -> Result<()> {
-        self.out.extend_from_slice(bytes);
+    /// Like [`lines`](Self::lines), without a final line feed.
+    pub(super) async fn text(&mut self, text: &str) -> Result<()> {
+        self.out.push_str(text);
         self.flush_at(BUFFER_SIZE).await
     }
 

@@ -19,19 +19,19 @@ impl Array {
     pub(crate) fn more<T: Serialize>(
         &mut self,
         elements: impl IntoIterator<Item = T>,
-    ) -> serde_json::Result<Vec<u8>> {
-        let mut text = Vec::new();
+    ) -> serde_json::Result<String> {
+        let mut text = String::new();
         for element in elements {
-            text.extend_from_slice(if self.begun { b", " } else { b"[ " });
-            text.extend(pretty(&element)?);
+            text.push_str(if self.begun { ", " } else { "[ " });
+            text.push_str(&pretty(&element)?);
             self.begun = true;
         }
         Ok(text)
     }
 
     /// Returns the text that closes the array.
-    pub(crate) fn end(self) -> &'static [u8] {
-        if self.begun { b" ]\n" } else { b"[ ]\n" }
+    pub(crate) fn end(self) -> &'static str {
+        if self.begun { " ]\n" } else { "[ ]\n" }
     }
 }
 
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     fn text(value: &impl Serialize) -> String {
-        String::from_utf8(pretty(value).unwrap()).unwrap()
+        pretty(value).unwrap()
     }
 
     #[test]
@@ -108,11 +108,11 @@ mod tests {
         let all = vec![json!({"n": 1}), json!({"n": 2}), json!([])];
         let mut array = Array::default();
         let mut pieces = array.more(&all[..1]).unwrap();
-        pieces.extend(array.more(&all[1..1]).unwrap());
-        pieces.extend(array.more(&all[1..]).unwrap());
-        pieces.extend(array.end());
-        assert_eq!(String::from_utf8(pieces).unwrap(), text(&all) + "\n");
-        assert_eq!(Array::default().end(), b"[ ]\n");
+        pieces += &array.more(&all[1..1]).unwrap();
+        pieces += &array.more(&all[1..]).unwrap();
+        pieces += array.end();
+        assert_eq!(pieces, text(&all) + "\n");
+        assert_eq!(Array::default().end(), "[ ]\n");
     }
 
     #[test]

@@ -15,10 +15,9 @@ use tokio::io::AsyncWriteExt;
 use crate::error::{CliError, Result};
 use crate::output::json::Array;
 
-/// Writes `text`, which is UTF-8, to stdout and flushes.
-pub(crate) async fn print(text: &[u8]) -> Result<()> {
-    let (mut out, text) = (tokio::io::stdout(), String::from_utf8_lossy(text));
-    let text = terminal::lines(&text);
+/// Writes `text` to stdout and flushes.
+pub(crate) async fn print(text: &str) -> Result<()> {
+    let (mut out, text) = (tokio::io::stdout(), terminal::lines(text));
     out.write_all(text.as_bytes())
         .await
         .map_err(CliError::Output)?;
@@ -26,13 +25,11 @@ pub(crate) async fn print(text: &[u8]) -> Result<()> {
 }
 
 pub async fn print_line(line: &str) -> Result<()> {
-    print(format!("{line}\n").as_bytes()).await
+    print(&format!("{line}\n")).await
 }
 
 pub async fn print_json(value: &impl Serialize) -> Result<()> {
-    let mut text = json::pretty(value)?;
-    text.push(b'\n');
-    print(&text).await
+    print_line(&json::pretty(value)?).await
 }
 
 /// The choice between a table and JSON. A pipe gets JSON, which scripts have parsed since before the option existed.

@@ -1,7 +1,7 @@
 //! Aligned tables, for the commands that Apache Ozone lacks.
 
 use comfy_table::{CellAlignment, Table, presets};
-use ozone_common::names::printable;
+use ozone_common::terminal::printable;
 use serde_json::Value;
 
 /// Stands for a table without rows.

@@ -164,7 +164,7 @@ pub(crate) struct Create {
     /// Keep replaced and deleted keys as versions; needs --layout obs
     #[arg(long)]
     versioning: bool,
-    /// Keep deleted and replaced files for this time, such as 7d (see `ozone undelete`)
+    /// Keep deleted and replaced files for this time, by default 1d, or off (see `ozone undelete`)
     #[arg(long, value_name = "DURATION")]
     undelete: Option<Retention>,
     /// Allow retention and legal holds. The default layout is then obs, which gets versioning too
@@ -305,6 +305,7 @@ impl Create {
         }
         info.settings
             .extend(self.journal.over(None, gdpr).map(BucketSetting::from));
+        info.without_undelete = self.undelete.map(|it| it.0.is_none());
         info.settings
             .extend(self.undelete.and_then(|it| it.0).map(Into::into));
         client.objects().create_bucket_with(info).await?;
@@ -612,7 +613,7 @@ mod tests {
     }
 
     fn text(info: BucketInfo) -> String {
-        String::from_utf8(pretty(&BucketView::from(info)).unwrap()).unwrap()
+        pretty(&BucketView::from(info)).unwrap()
     }
 
     #[test]

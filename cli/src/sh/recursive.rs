@@ -38,7 +38,7 @@ impl RecursiveOptions {
             "This command will delete {kind} recursively.\nThere is no recovery option after using \
              this command, and {warning}\nEnter 'yes' to proceed: "
         );
-        print(prompt.as_bytes()).await?;
+        print(&prompt).await?;
         let answer = tokio::task::spawn_blocking(|| {
             let mut line = String::new();
             std::io::stdin().lock().read_line(&mut line).map(|_| line)

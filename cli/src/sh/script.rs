@@ -12,7 +12,7 @@ use crate::error::{CliError, EXIT_FAILURE, Result};
 use crate::output::{exit, print, print_stderr};
 use crate::sh::{ShArgs, run_command};
 
-const PROMPT: &[u8] = b"ozone sh> ";
+const PROMPT: &str = "ozone sh> ";
 
 /// Runs a command that is quoted as in a shell. Returns whether it succeeded.
 async fn run_line(line: &str, config: &Config) -> bool {

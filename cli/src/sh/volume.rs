@@ -261,7 +261,7 @@ mod tests {
   "refCount" : 0
 }"#;
         let text = pretty(&VolumeView::from(info)).unwrap();
-        assert_eq!(String::from_utf8(text).unwrap(), expected);
+        assert_eq!(text, expected);
     }
 
     #[test]

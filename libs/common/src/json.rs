@@ -7,11 +7,11 @@ use serde::Serialize;
 use serde_json::ser::Formatter;
 
 /// Serializes a value in Ozone's style, without a trailing newline.
-pub fn pretty(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
+pub fn pretty(value: &impl Serialize) -> serde_json::Result<String> {
     let mut text = Vec::new();
     let mut serializer = serde_json::Serializer::with_formatter(&mut text, Pretty::default());
     value.serialize(&mut serializer)?;
-    Ok(text)
+    String::from_utf8(text).map_err(serde::ser::Error::custom)
 }
 
 #[derive(Debug, Default)]

@@ -172,11 +172,6 @@ fn check_character(kind: NameKind, character: char, strict: bool) -> Result<(), 
     }
 }
 
-/// Replaces control characters. Users choose the names of files and mounts, and a terminal would obey these.
-pub fn printable(text: &str) -> String {
-    text.replace(char::is_control, "\u{fffd}")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

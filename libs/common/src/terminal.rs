@@ -18,22 +18,33 @@ macro_rules! report {
 /// See [`report!`](crate::report!).
 pub fn report(message: fmt::Arguments<'_>) {
     let text = format!("{message}\n");
-    let _ = stderr().write_all(replace_controls(&stderr(), &text, "\n\t").as_bytes());
+    let text = replace_controls(&text, "\n\t", || stderr().is_terminal());
+    let _ = stderr().write_all(text.as_bytes());
 }
 
 /// Prepares any number of lines for standard output.
 pub fn lines(text: &str) -> Cow<'_, str> {
-    replace_controls(&stdout(), text, "\n\t")
+    replace_controls(text, "\n\t", || stdout().is_terminal())
 }
 
 /// Prepares a single line, or a part of one, for standard output. A line feed in a name then forges no further line.
 pub fn line(text: &str) -> Cow<'_, str> {
-    replace_controls(&stdout(), text, "\t")
+    replace_controls(text, "\t", || stdout().is_terminal())
 }
 
-fn replace_controls<'a>(stream: &impl IsTerminal, text: &'a str, kept: &str) -> Cow<'a, str> {
+/// Replaces all control characters, wherever the text goes. That suits a cell of a table, or a report that is printed later.
+pub fn printable(text: &str) -> String {
+    replace_controls(text, "", || true).into_owned()
+}
+
+/// `is_needed` may be a system call, so it runs only for a text that has such a character.
+fn replace_controls<'a>(
+    text: &'a str,
+    kept: &str,
+    is_needed: impl FnOnce() -> bool,
+) -> Cow<'a, str> {
     let is_unsafe = |it: char| it.is_control() && !kept.contains(it);
-    match text.contains(is_unsafe) && stream.is_terminal() {
+    match text.contains(is_unsafe) && is_needed() {
         true => text.replace(is_unsafe, "\u{fffd}").into(),
         false => text.into(),
     }

@@ -102,7 +102,7 @@ impl Admin {
 }
 
 pub(super) fn print_json(value: &Value) -> Result<()> {
-    output::line(String::from_utf8_lossy(&ozone_cli::json::pretty(value)?))
+    output::line(ozone_cli::json::pretty(value)?)
 }
 
 /// Returns the arguments, or the words of standard input if the only argument is `-`.

@@ -105,7 +105,7 @@ fn domain(level: Level, depth: usize, nodes: &[Node]) -> Domain {
     let [all, ssd] = [None, Some(DiskClass::Ssd)].map(|class| Node::total(nodes, class));
     Domain {
         level: level.to_string(),
-        name: ozone_common::names::printable(nodes[0].location.name(level)),
+        name: ozone_common::terminal::printable(nodes[0].location.name(level)),
         depth,
         datanodes: nodes.len(),
         used: all.used,

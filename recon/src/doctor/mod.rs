@@ -10,7 +10,7 @@ mod tolerance;
 
 use std::fmt::Display;
 
-use ozone_common::names::printable;
+use ozone_common::terminal::printable;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;

@@ -207,13 +207,13 @@ mod tests {
 
     #[test]
     fn a_listed_key_has_ozones_fields_and_no_secrets() {
-        let text = String::from_utf8(pretty(&KeyView::from(key())).unwrap()).unwrap();
+        let text = pretty(&KeyView::from(key())).unwrap();
         assert_eq!(text, format!("{LISTED}\n}}"));
     }
 
     #[test]
     fn key_details_include_blocks_and_generation() {
-        let text = String::from_utf8(pretty(&KeyDetails::from(key())).unwrap()).unwrap();
+        let text = pretty(&KeyDetails::from(key())).unwrap();
         let blocks = r#",
   "ozoneKeyLocations" : [ {
     "containerID" : 1,

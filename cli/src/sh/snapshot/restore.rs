@@ -183,7 +183,7 @@ async fn preview(objects: &Objects, restore: RestoreSnapshotRequest) -> Result<(
     };
     loop {
         let page = objects.preview_restore(request.clone()).await?;
-        print(page.changes.iter().map(line).collect::<String>().as_bytes()).await?;
+        print(&page.changes.iter().map(line).collect::<String>()).await?;
         request.cursor = page.cursor;
         if request.cursor.is_none() {
             return Ok(());

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::cluster::refusal;
 use super::{Config, ConfigError, HostPort};
+use crate::http::TLS_KEY;
 
 /// A service that users reach over HTTP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,9 +102,8 @@ pub fn web_listeners(config: &Config) -> Result<[HostPort; 3], ConfigError> {
 /// Whether those three serve HTTPS. Their requests carry secrets and data, so a secure cluster sends plain HTTP over a
 /// network only if the operator has asked for that.
 pub fn has_web_tls(config: &Config) -> Result<bool, ConfigError> {
-    const KEY: &str = "ozone.web.tls.enabled";
-    if config.is_set(KEY) || !config.get_bool("ozone.security.enabled")? {
-        return config.get_bool(KEY);
+    if config.is_set(TLS_KEY) || !config.get_bool("ozone.security.enabled")? {
+        return config.get_bool(TLS_KEY);
     }
     let mut hosts = Vec::from(web_listeners(config)?.map(|it| it.host));
     for endpoint in Endpoint::ALL {

@@ -106,9 +106,7 @@ impl Monitoring {
             (counters.to_owned(), counts(metrics, self.prefix)),
         ];
         let beans = json!({ "beans": all.into_iter().filter_map(bean).collect::<Vec<_>>() });
-        json_response(String::from_utf8_lossy(
-            &crate::json::pretty(&beans).unwrap_or_default(),
-        ))
+        json_response(crate::json::pretty(&beans).unwrap_or_default())
     }
 
     /// The effective configuration as XML, or with `format=json` as JSON. `name` selects one key.

@@ -1,6 +1,6 @@
 //! Mounts have left files of an object store unpublished.
 
-use ozone_common::names::printable;
+use ozone_common::terminal::printable;
 
 use super::counted;
 use crate::cluster::Observation;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ozone_common::names::printable;
+use ozone_common::terminal::printable;
 
 use super::{LISTED_IDS, counted};
 use crate::cluster::Observation;
