@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
+use ozone_common::escape;
 use ozone_proto::namespace::{DirRef, Inode, InodeKind, InodeRef, InodeRow};
 
 use crate::namespace::{ROOT, dir_of, location_of, snapshots_of};
@@ -201,6 +202,10 @@ impl Namespace {
             .split(|c| is_tree && c == '/')
             .filter(|name| !name.is_empty())
         {
+            let name = match is_tree {
+                true => escape::from_text(name.as_bytes()),
+                false => name.as_bytes().into(),
+            };
             let is_directory = |it: &Inode| {
                 it.row
                     .as_ref()
@@ -208,14 +213,14 @@ impl Namespace {
             };
             if let Some(parent) = last.take().filter(is_directory) {
                 dir = dir_of(&parent)?;
-                last = existing(self.lookup(dir, name.as_bytes()).await)?;
+                last = existing(self.lookup(dir, &name).await)?;
             }
             let row = last
                 .as_ref()
                 .filter(|_| is_tree)
                 .and_then(|it| it.row.as_ref());
             steps.push(Step {
-                name: Bytes::copy_from_slice(name.as_bytes()),
+                name: Bytes::copy_from_slice(&name),
                 object_id: row.map(|it| it.object_id),
             });
         }

@@ -238,6 +238,7 @@ impl Namespace {
             limit,
             prefix: None,
             known_dir: None,
+            with_all_keys: false,
         };
         call!(self.om, ReadDir, request)
     }
@@ -513,13 +514,32 @@ impl Namespace {
         parts: Vec<BatchPart>,
         create: Option<CreateRequest>,
     ) -> Result<(Vec<Result<Option<Inode>>>, Option<CreateResponse>)> {
-        let count = parts.len();
-        // The parts are not idempotent, so a retry must keep the id of the call.
-        let request = Request::Batch(BatchRequest {
+        let request = BatchRequest {
             parts,
             create,
             ..Default::default()
-        });
+        };
+        self.send_batch(request).await
+    }
+
+    /// Like [`batch`](Self::batch), for changes that were buffered before the eviction of the previous session. The OM
+    /// refuses the whole batch unless that eviction was for a rival.
+    pub async fn late_batch(&self, parts: Vec<BatchPart>) -> Result<Vec<Result<Option<Inode>>>> {
+        let request = BatchRequest {
+            parts,
+            is_late: true,
+            ..Default::default()
+        };
+        Ok(self.send_batch(request).await?.0)
+    }
+
+    async fn send_batch(
+        &self,
+        request: BatchRequest,
+    ) -> Result<(Vec<Result<Option<Inode>>>, Option<CreateResponse>)> {
+        let count = request.parts.len();
+        // The parts are not idempotent, so a retry must keep the id of the call.
+        let request = Request::Batch(request);
         let Some(Response::Batch(response)) = self.om.call_until_resolved(request).await? else {
             return Err(ClientError::protocol(
                 "OM",

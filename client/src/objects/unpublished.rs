@@ -27,6 +27,7 @@ impl Objects {
                 after,
                 limit: PAGE,
                 known_dir: None,
+                with_all_keys: false,
             };
             let page = match self.list_prefix(request).await {
                 Err(error) if error.is_not_found() => continue,

@@ -1,5 +1,6 @@
 //! Paginated directory listings.
 
+use ozone_common::escape;
 use ozone_proto::namespace::DirRef;
 
 use super::Ofs;
@@ -35,7 +36,7 @@ impl Listing {
 
     /// Skips the entries up to and including `name`, which need not exist.
     pub fn start_after(&mut self, name: &str) {
-        self.after = name.as_bytes().to_vec();
+        self.after = escape::from_text(name.as_bytes()).into_owned();
     }
 
     /// Whether another page may follow.

@@ -212,9 +212,9 @@ impl Ofs {
         }
         let request = RenameRequest {
             from_dir: Some(self.dir(&from.parent()).await?),
-            from_name: from.name().as_bytes().to_vec().into(),
+            from_name: from.stored_name(),
             to_dir: Some(self.dir(&to.parent()).await?),
-            to_name: to.name().as_bytes().to_vec().into(),
+            to_name: to.stored_name(),
             no_replace: !replace,
             ..Default::default()
         };
@@ -388,8 +388,8 @@ impl Ofs {
 
     /// Looks up a directory, and creates it if it is missing.
     async fn directory(&self, dir: DirRef, path: &OfsPath, mode: Option<NewMode>) -> Result<Inode> {
-        let (namespace, name) = (self.client.namespace(), path.name());
-        let found = match namespace.lookup_bucket(dir, name.as_bytes()).await {
+        let (namespace, name) = (self.client.namespace(), path.stored_name());
+        let found = match namespace.lookup_bucket(dir, &name).await {
             Err(error) if error.is_not_found() => self.new_directory(dir, path, mode).await?,
             found => found?,
         };
@@ -405,7 +405,7 @@ impl Ofs {
         path: &OfsPath,
         mode: Option<NewMode>,
     ) -> Result<Inode> {
-        let (caller, name) = (self.client.caller(), path.name());
+        let caller = self.client.caller();
         let mode = match forced_mode(&path.parent().key()) {
             Some(bits) => Some(NewMode { bits, umask: UMASK }),
             // All users share `.Trash` itself.
@@ -413,7 +413,7 @@ impl Ofs {
         };
         let request = CreateRequest {
             dir: Some(dir),
-            name: name.as_bytes().to_vec().into(),
+            name: path.stored_name(),
             kind: InodeKind::Directory.into(),
             mode: mode.map_or(0o777, |mode| mode.bits),
             umask: mode.map_or(UMASK, |mode| mode.umask),

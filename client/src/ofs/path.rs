@@ -1,5 +1,8 @@
 //! The paths of `ofs`: `/volume/bucket/key`, where `/tmp` stands for the caller's own bucket.
 
+use bytes::Bytes;
+use ozone_common::escape;
+
 use super::error::{OfsError, Result};
 
 /// The directory in a bucket's root that lists its snapshots.
@@ -82,6 +85,13 @@ impl OfsPath {
     /// The last component; empty for the root.
     pub fn name(&self) -> &str {
         self.names.last().map_or("", String::as_str)
+    }
+
+    /// The last component as the OM stores it, without [escapes](escape).
+    pub(super) fn stored_name(&self) -> Bytes {
+        escape::from_text(self.name().as_bytes())
+            .into_owned()
+            .into()
     }
 
     /// Returns the parent directory. The root is its own parent.

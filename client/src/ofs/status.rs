@@ -5,6 +5,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use ozone_common::caller::{group_name, user_name};
+use ozone_common::escape;
 use ozone_model::native_acl::UNMAPPED;
 use ozone_model::{Redundancy, Scheme};
 use ozone_proto::namespace::{Inode, InodeKind, InodeRow};
@@ -119,7 +120,7 @@ pub(super) struct StatusBuilder {
 
 impl StatusBuilder {
     pub(super) async fn inode(&self, inode: Inode) -> Result<FileStatus> {
-        let name = String::from_utf8_lossy(&location_of(&inode)?.name).into_owned();
+        let name = escape::to_text(&location_of(&inode)?.name).into_owned();
         let Some(row) = inode.row.as_ref() else {
             return Err(ClientError::protocol("OM", "inode has no attributes").into());
         };

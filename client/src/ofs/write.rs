@@ -1,7 +1,7 @@
 //! Changes of content: atomic creation, append, truncation and concatenation.
 
 use ozone_model::{PosixAcl, Redundancy, acl};
-use ozone_proto::namespace::{Inode, InodeRef, SetAttrRequest};
+use ozone_proto::namespace::{Inode, InodeRef, SetAttrRequest, SourceMode};
 use ozone_proto::om::{KeyInfo, Status};
 use tokio::io::AsyncRead;
 
@@ -18,6 +18,8 @@ pub struct NewFile {
     pub overwrite: bool,
     /// Defaults to the bucket's replication.
     pub replication: Option<Redundancy>,
+    /// As in a [`NewKey`].
+    pub source_mode: Option<SourceMode>,
 }
 
 /// The permission bits of a new file or directory.
@@ -56,6 +58,7 @@ impl Ofs {
         let options = NewKey {
             replication: new.replication,
             if_absent: !new.overwrite,
+            source_mode: new.source_mode,
             ..Default::default()
         };
         let objects = self.client.objects();
@@ -178,7 +181,7 @@ impl Ofs {
         // The OM finds a renamed file by its id.
         let renamed = InodeRef {
             dir: Some(self.dir(&path.bucket_path()).await?),
-            name: path.name().as_bytes().to_vec().into(),
+            name: path.stored_name(),
             object_id,
         };
         self.append_to(path, &self.client.namespace().get_attr(renamed).await?)

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dashmap::DashMap;
 use ozone_client::acl;
+use ozone_common::escape::KeyPart;
 use ozone_macros::boxed_async;
 
 use crate::cache::inode::Inode;
@@ -226,13 +227,12 @@ impl Vfs {
         if resource.is_in_snapshots() {
             return None;
         }
-        let mut key = Vec::new();
-        for place in self.inodes.leased_path(path)?.iter().rev() {
-            key.extend_from_slice(&place.name);
-            key.push(b'/');
-        }
-        if let Some(name) = name {
-            key.extend_from_slice(name);
+        let (places, mut key) = (self.inodes.leased_path(path)?, Vec::new());
+        for name in places.iter().rev().map(|it| &it.name[..]).chain(name) {
+            key.extend_from_slice(match resource.directory().is_object_store() {
+                true => KeyPart::of_entry(name).text,
+                false => name,
+            });
             key.push(b'/');
         }
         Some(key)

@@ -147,7 +147,11 @@ impl Vfs {
         parent: u64,
         name: &[u8],
     ) -> Result<LookupReply> {
-        check_name(name)?;
+        if let Err(too_long) = check_name(name) {
+            return Box::pin(self.lookup_long(caller, parent, name))
+                .await?
+                .ok_or(too_long);
+        }
         let attrs = match name {
             b"." => self.lookup_number(parent).await?,
             b".." => {
@@ -172,6 +176,21 @@ impl Vfs {
             },
         };
         Ok(LookupReply::Inode(attrs))
+    }
+
+    /// Looks up a name above the limit of filesystems. Only the key of an object can have such a part.
+    async fn lookup_long(
+        &self,
+        caller: &Caller,
+        parent: u64,
+        name: &[u8],
+    ) -> Result<Option<LookupReply>> {
+        if !self.resource(parent)?.directory().is_object_store() {
+            return Ok(None);
+        }
+        let dir = self.directory(parent)?;
+        let found = route!(self, dir, |tree, dir| tree.lookup(caller, dir, name).await)?;
+        Ok(matches!(found, LookupReply::Inode(_)).then_some(found))
     }
 
     /// Finds an inode by its number alone. Counts one lookup.
@@ -362,7 +381,6 @@ impl Vfs {
         if Change::applied_earlier()?.is_some() {
             return Ok(());
         }
-        check_name(name)?;
         let caller = &self
             .guarded(caller, GuardedCall::Delete, parent, Some(name))
             .await?;
@@ -375,7 +393,6 @@ impl Vfs {
         if Change::applied_earlier()?.is_some() {
             return Ok(());
         }
-        check_name(name)?;
         let caller = &self
             .guarded(caller, GuardedCall::Delete, parent, Some(name))
             .await?;

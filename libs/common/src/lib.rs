@@ -11,6 +11,7 @@ pub mod clock;
 pub mod config;
 pub mod descriptors;
 pub mod disk;
+pub mod escape;
 pub mod gateway;
 pub mod http;
 pub mod ids;

@@ -263,7 +263,7 @@ impl Leader {
         self.read_cached(move |rows| {
             let root = namespace::root_of(rows, &volume, &bucket)?;
             let found = key_path::resolve_with_markers(rows, &root, &key)?;
-            Ok(found.map(|(dir, name, found)| InodeRef::of(dir, name, &found.row)))
+            Ok(found.map(|(dir, name, found)| InodeRef::of(dir, &name, &found.row)))
         })
         .await
     }

@@ -214,6 +214,7 @@ fn listings_of_large_entries_have_bounded_replies() {
             after: after.clone(),
             limit: 0,
             known_dir: None,
+            with_all_keys: false,
         };
         let Reply::ReadDir(page) = read(&om, Body::ReadDir(request)) else {
             panic!("no entries")

@@ -59,6 +59,7 @@ fn requests_for_a_replaced_directory_do_not_reach_its_successor() {
                 name: "w/f".into(),
                 as_path: true,
                 known_dir,
+                only_file: false,
                 ..Default::default()
             }),
             Body::ReadDir(ReadDirRequest {
@@ -66,6 +67,7 @@ fn requests_for_a_replaced_directory_do_not_reach_its_successor() {
                 prefix: Some("w/".into()),
                 limit: 10,
                 known_dir,
+                with_all_keys: false,
                 ..Default::default()
             }),
         ] {

@@ -34,6 +34,19 @@ await mkdir(`${bucket}/logs`, { recursive: true });
 for (const name of [...LOGS, NAME, 'logs/new.txt', 'logs/old.txt']) await writeFile(`${bucket}/${name}`, name, { flush: true });
 
 await runSteps({
+  async 'a key with an empty part, and a name that is not UTF-8, can be opened'(tab) {
+    await mkdir(inMount('team/latin'));
+    await writeFile(Buffer.concat([Buffer.from(inMount('team/latin/Gr')), Buffer.from([0xfc, 0xdf]), Buffer.from('e.txt')]), 'in Latin-1');
+    await tab.open('browse?path=/team/latin');
+    await tab.link('Gr␛FC␛DFe.txt').click();
+    await tab.see('in Latin-1', tab.dialog);
+    await tab.open('browse?path=/team/odd/logs');
+    await tab.link('␛').click();
+    await tab.link('monday.txt').click();
+    await tab.see('with an empty part', tab.dialog);
+    await tab.page.keyboard.press('Escape');
+  },
+
   async 'a new bucket has the chosen settings'(tab) {
     await tab.open('browse?path=/team');
     await tab.signIn();

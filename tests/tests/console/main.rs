@@ -124,6 +124,13 @@ pub(crate) fn run_in_browser(script: &str, datanodes: u16, user: Option<&str>) -
         cluster.succeed(&["admin", "encryption", "create", "secret"]);
         cluster.sh("volume create team");
         cluster.sh("bucket create --layout obs --replication ONE team/plain");
+        cluster.sh("bucket create --layout obs team/odd");
+        let file = cluster.scratch().join("monday.txt");
+        fs::write(&file, "with an empty part").unwrap();
+        cluster.sh(&format!(
+            "key put team/odd/logs//monday.txt {}",
+            file.display()
+        ));
         cluster.sh("bucket create team/origin");
         cluster.succeed(&["mirror", "run", "/team/origin", "/team/standby"]);
     }

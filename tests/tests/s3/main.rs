@@ -7,6 +7,7 @@ mod audit;
 mod clients;
 mod default_rights;
 mod directories;
+mod escaped_names;
 mod etags;
 mod filesystem_buckets;
 mod lifecycle;

@@ -1,7 +1,8 @@
 //! Shows a mount the keys of object stores as a tree (docs/adr/0069).
 //!
 //! The mount names an entry by its directory and its last name, in both layouts. The OM names it by its whole key, and a
-//! directory by the id of its prefix. This layer translates all messages between the two.
+//! directory by the id of its prefix. This layer translates all messages between the two. A part of a key that is no valid
+//! name gets an [escaped](KeyPart) one.
 
 mod path_locks;
 mod replies;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::future::BoxFuture;
+use ozone_common::escape::KeyPart;
 use ozone_model::prefixes::{self, MAX_KEY, is_number};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
@@ -72,6 +74,19 @@ pub(super) fn concerns(request: &Request) -> bool {
     }
 }
 
+/// Returns the id of the directory in which a request works, in any layout.
+pub(super) fn directory_of(request: &Request) -> Option<u64> {
+    Some(requests::subject(request)?.dir.parent_id)
+}
+
+/// Returns the name that a rename gives.
+pub(super) fn new_name_in(request: &Request) -> Option<&[u8]> {
+    match request {
+        Request::Rename(it) => Some(&it.to_name[..]),
+        _ => None,
+    }
+}
+
 /// Whether the request changes the root of an object store, whose rights its directories may show.
 fn sets_root(request: &Request) -> bool {
     let is_root = |it: &InodeRef| {
@@ -80,13 +95,17 @@ fn sets_root(request: &Request) -> bool {
     matches!(request, Request::SetAttr(it) if !it.accessed && it.r#ref.as_ref().is_some_and(is_root))
 }
 
+/// Returns the prefix for which the entry `name` of the directory `above` stands, unless only a file can have that name.
+fn subdirectory(above: &[u8], name: &[u8]) -> Option<Vec<u8>> {
+    let part = KeyPart::of_entry(name);
+    (!part.is_shadowed).then(|| [above, part.text, b"/"].concat())
+}
+
 impl Directories {
-    /// Whether `name` in `dir` makes a key that is not too long, also as the prefix of a directory.
-    pub fn has_room(&self, dir: &DirRef, name: &[u8]) -> bool {
-        self.table
-            .lock()
-            .prefix(dir)
-            .is_some_and(|prefix| prefix.len() + name.len() < MAX_KEY)
+    /// Whether a new entry can have `name`: it is no escape, and makes a key that is not too long, also as a prefix.
+    pub fn accepts(&self, dir: &DirRef, name: &[u8]) -> bool {
+        let prefix = self.table.lock().prefix(dir);
+        !KeyPart::is_escape(name) && prefix.is_some_and(|it| it.len() + name.len() < MAX_KEY)
     }
 
     /// Returns the number for a directory that the mount creates in memory. Returns `None` while an earlier directory of that
@@ -108,7 +127,7 @@ impl Directories {
     /// Records a rename that an earlier process has sent. Returns the number of the directory, if the name is one.
     pub fn renamed(&self, from: (&DirRef, &[u8]), to: (&DirRef, &[u8])) -> Option<u64> {
         let (bucket, mut table) = (from.0.bucket_id, self.table.lock());
-        let from = [&table.prefix(from.0)?[..], from.1, b"/"].concat();
+        let from = subdirectory(&table.prefix(from.0)?, from.1)?;
         let to = [&table.prefix(to.0)?[..], to.1, b"/"].concat();
         table.rename(bucket, &from, &to);
         table.find(bucket, &to)
@@ -176,6 +195,7 @@ impl Directories {
             ),
             _ => None,
         };
+        let escaped = requests::escaped_name(&request);
         let (dirs, epoch) = {
             let mut table = self.table.lock();
             table.check_current(used)?;
@@ -196,7 +216,10 @@ impl Directories {
         let mut table = self.table.lock();
         match &mut reply {
             Some(Response::RenewLeases(it)) => table.restore_notices(it),
-            Some(reply) => table.restore(reply, &dirs, epoch),
+            Some(reply) => {
+                table.restore(reply, &dirs, epoch);
+                replies::restore_escapes(reply, escaped);
+            }
             None => {}
         }
         if is_read {
@@ -249,7 +272,7 @@ impl Directories {
         Ok(Some(Response::Locate(LocateResponse {
             r#ref: Some(InodeRef {
                 dir,
-                name: key.slice_ref(name),
+                name: replies::entry_name(key.slice_ref(name), false),
                 object_id,
             }),
         })))
@@ -258,13 +281,8 @@ impl Directories {
     /// The kernel has looked up the source, so only a path with a number can be a directory.
     async fn moves_directory(&self, om: &OmClient, request: &RenameRequest) -> Result<bool> {
         let (dir, name) = (request.from_dir.unwrap_or_default(), &request.from_name);
-        let prefix = [
-            &self.table.lock().prefix(&dir).unwrap_or_default()[..],
-            name,
-            b"/",
-        ]
-        .concat();
-        if self.table.lock().find(dir.bucket_id, &prefix).is_none() {
+        let prefix = subdirectory(&self.table.lock().prefix(&dir).unwrap_or_default(), name);
+        if prefix.is_none_or(|it| self.table.lock().find(dir.bucket_id, &it).is_none()) {
             return Ok(false);
         }
         let lookup = LookupRequest {
@@ -290,7 +308,7 @@ impl Directories {
                 .zip([&request.from_name, &request.to_name]);
             Paths {
                 renamed: entries
-                    .map(|(dir, name)| [&dir[..], name, b"/"].concat().into())
+                    .filter_map(|(dir, name)| Some(subdirectory(dir, name)?.into()))
                     .collect(),
                 ..paths
             }

@@ -1,10 +1,52 @@
 //! Turns the keys and the ids of prefixes in replies and notices into the mount's directories.
 
+use bytes::Bytes;
+use ozone_common::escape::KeyPart;
 use ozone_model::prefixes::{self, NEW_RIGHTS, VANISHED, is_number};
 use ozone_proto::namespace::{Change, DirRef, Inode, RenewLeasesResponse};
 use ozone_proto::om::om_response::Body as Response;
 
 use super::table::{Table, Tree};
+
+/// Returns the name under which the mount shows the last part of a key.
+pub(super) fn entry_name(part: Bytes, is_shadowed: bool) -> Bytes {
+    let text = &part[..];
+    let entry = KeyPart { text, is_shadowed }.entry();
+    match entry.len() == text.len() {
+        true => part.clone(),
+        false => entry.into_owned().into(),
+    }
+}
+
+/// Follows [`Table::restore`], and names the files that a directory shadows. `asked` is the escaped name in the request, if any.
+pub(super) fn restore_escapes(reply: &mut Response, asked: Option<Bytes>) {
+    let inode = match reply {
+        Response::ReadDir(page) => {
+            let all = page.entries.iter_mut().filter_map(|it| it.r#ref.as_mut());
+            for file in all.filter(|it| page.shadowed.contains(&it.object_id)) {
+                let part = file.name.slice_ref(KeyPart::of_entry(&file.name).text);
+                file.name = entry_name(part, true);
+            }
+            return;
+        }
+        // The OM's notices have the parts of keys, so they would never end the lease on an escaped name.
+        Response::Lookup(it) if asked.is_some() => {
+            it.absence_leased = false;
+            it.inode.iter_mut().for_each(|inode| inode.leased = false);
+            &mut it.inode
+        }
+        Response::GetAttr(it) => &mut it.inode,
+        Response::SetAttr(it) => &mut it.inode,
+        Response::GetExtents(it) => &mut it.inode,
+        _ => return,
+    };
+    if let Some(asked) = asked
+        && let Some(location) = inode.as_mut().and_then(|it| it.r#ref.as_mut())
+        && KeyPart::of_entry(&location.name).text == KeyPart::of_entry(&asked).text
+    {
+        location.name = asked;
+    }
+}
 
 impl Table {
     /// `dirs` is the result of [`translate`](Self::translate). `epoch` is the table's at that time.
@@ -69,7 +111,10 @@ impl Table {
             }
             (location.dir, location.name) = (
                 Some(dir),
-                location.name.slice_ref(prefixes::split(&location.name).1),
+                entry_name(
+                    location.name.slice_ref(prefixes::split(&location.name).1),
+                    false,
+                ),
             );
         }
         if let Some(row) = inode

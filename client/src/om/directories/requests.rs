@@ -1,6 +1,7 @@
 //! Turns the directories and names in a mount's requests into whole keys.
 
 use bytes::Bytes;
+use ozone_common::escape::KeyPart;
 use ozone_model::prefixes::is_number;
 use ozone_proto::namespace::batch_part::Change;
 use ozone_proto::namespace::check_access_request::Target;
@@ -73,6 +74,27 @@ pub(super) fn subject(request: &Request) -> Option<Subject> {
     }
 }
 
+/// Returns the name of the inode that the reply will describe, if that name is an escape.
+pub(super) fn escaped_name(request: &Request) -> Option<Bytes> {
+    let name = match request {
+        Request::Lookup(it) => &it.name,
+        Request::GetAttr(it) => &it.r#ref.as_ref()?.name,
+        Request::SetAttr(it) => &it.r#ref.as_ref()?.name,
+        Request::GetExtents(it) => &it.r#ref.as_ref()?.name,
+        _ => return None,
+    };
+    KeyPart::is_escape(name).then(|| name.clone())
+}
+
+/// Refuses an escape as a new name, because a listing might show the new key under another one.
+fn check_new_name(dir: Option<DirRef>, name: &[u8]) -> Result<()> {
+    if dir.is_some_and(|it| has_keys(&it)) && KeyPart::is_escape(name) {
+        let message = "the name is the escape of a key that is no path: create that key through S3";
+        return Err(ClientError::om(Status::InvalidRequest, message));
+    }
+    Ok(())
+}
+
 /// Returns the number of a live directory, or 0.
 pub(super) fn live_number(dir: Option<DirRef>) -> u64 {
     dir.filter(|it| Tree::of(it) == Tree::Live)
@@ -126,10 +148,14 @@ impl Table {
     pub(super) fn translate(&mut self, request: &mut Request) -> Result<Vec<Option<DirRef>>> {
         let dir = match request {
             Request::Lookup(it) => self.lookup(it)?,
-            Request::ReadDir(it) => self.listing(it)?,
+            Request::ReadDir(it) => {
+                it.with_all_keys = true;
+                self.listing(it)?
+            }
             Request::DelegateDirectory(it) => self.listing(it.page.get_or_insert_default())?,
             Request::Create(it) => self.create(it)?,
             Request::Link(it) => {
+                check_new_name(it.dir, &it.name)?;
                 self.inode(it.source.as_mut());
                 self.entry(&mut it.dir, &mut it.name, false)?
             }
@@ -222,7 +248,8 @@ impl Table {
         let own = dir.filter(has_keys);
         if let Some(own) = &own {
             let slash: &[u8] = if is_directory { b"/" } else { b"" };
-            *name = [&self.prefix(own).ok_or_else(gone)?[..], name, slash]
+            let part = KeyPart::of_entry(name).text;
+            *name = [&self.prefix(own).ok_or_else(gone)?[..], part, slash]
                 .concat()
                 .into();
         }
@@ -232,7 +259,11 @@ impl Table {
 
     fn lookup(&mut self, request: &mut LookupRequest) -> Result<Option<DirRef>> {
         request.as_path = true;
-        self.entry(&mut request.dir, &mut request.name, false)
+        let part = KeyPart::of_entry(&request.name);
+        request.only_file = part.is_shadowed;
+        // Without its slash, the empty name would be the marker of the directory above.
+        let needs_slash = part.text.is_empty() && !request.name.is_empty();
+        self.entry(&mut request.dir, &mut request.name, needs_slash)
     }
 
     fn listing(&mut self, page: &mut ReadDirRequest) -> Result<Option<DirRef>> {
@@ -240,17 +271,28 @@ impl Table {
         page.prefix = own
             .map(|dir| self.prefix(&dir).ok_or_else(gone))
             .transpose()?;
+        if own.is_some_and(|it| has_keys(&it)) && KeyPart::is_escape(&page.after) {
+            // These are the positions that `ReadDirRequest` defines.
+            let part = KeyPart::of_entry(&page.after);
+            page.after = match (part.text, part.is_shadowed) {
+                ([], _) => Bytes::from_static(b"/"),
+                (text, true) => [text, b"\0"].concat().into(),
+                (text, false) => Bytes::copy_from_slice(text),
+            };
+        }
         to_root(&mut page.dir);
         Ok(own.filter(has_keys))
     }
 
     fn create(&mut self, request: &mut CreateRequest) -> Result<Option<DirRef>> {
+        check_new_name(request.dir, &request.name)?;
         request.object_id = self.id(Tree::Live, request.object_id);
         let is_directory = request.kind() == InodeKind::Directory;
         self.entry(&mut request.dir, &mut request.name, is_directory)
     }
 
     pub(super) fn both_names(&mut self, request: &mut RenameRequest) -> Result<Option<DirRef>> {
+        check_new_name(request.to_dir, &request.to_name)?;
         self.entry(&mut request.from_dir, &mut request.from_name, false)?;
         self.entry(&mut request.to_dir, &mut request.to_name, false)
     }
@@ -263,8 +305,11 @@ impl Table {
             self.place(Tree::of(&own), inode.object_id)
                 .map(|(_, prefix)| prefix)
         } else {
-            self.prefix(&own)
-                .map(|prefix| [&prefix[..], &inode.name].concat().into())
+            self.prefix(&own).map(|prefix| {
+                [&prefix[..], KeyPart::of_entry(&inode.name).text]
+                    .concat()
+                    .into()
+            })
         };
         inode.name = path.filter(|_| !inode.name.is_empty()).unwrap_or_default();
         inode.object_id = self.id(Tree::of(&own), inode.object_id);

@@ -6,6 +6,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ozone_common::escape::KeyPart;
 
 use crate::cache::leases::{Leases, RequestEpoch};
 
@@ -315,8 +316,17 @@ impl NameCache {
             self.coverage = Coverage::None;
         }
         self.entries.remove(name);
+        self.revoke_unescaped(name);
         self.lose_track();
         self.invalidated_at = epoch;
+    }
+
+    /// Once its directory is gone, a shadowed object has two names: its escape, and its own. A change of one concerns both.
+    fn revoke_unescaped(&mut self, name: &[u8]) {
+        let part = KeyPart::of_entry(name);
+        if part.is_shadowed {
+            self.evict(part.text);
+        }
     }
 
     /// Invalidates `name` as of `epoch`.
@@ -328,6 +338,7 @@ impl NameCache {
     /// Like [`Self::invalidate`], for a caller that removes the name from the kernel too.
     pub(crate) fn revoke(&mut self, name: &[u8], epoch: u64) {
         self.entries.remove(name);
+        self.revoke_unescaped(name);
         (self.coverage, self.invalidated_at) = (Coverage::None, epoch);
     }
 }

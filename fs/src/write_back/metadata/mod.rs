@@ -145,7 +145,7 @@ impl MetadataWriteBack {
         let is_key =
             kind == InodeKind::File || (kind == InodeKind::Directory && self.approvals.is_none());
         self.callers.prefixes(&dir).is_none_or(|known| {
-            is_key && std::str::from_utf8(name).is_ok() && known.has_room(&dir, name)
+            is_key && std::str::from_utf8(name).is_ok() && known.accepts(&dir, name)
         })
     }
 

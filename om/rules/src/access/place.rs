@@ -374,20 +374,14 @@ impl Place {
             version::split(key)
         };
         place.version = version;
+        let path = key_path::stored(rows, &dir, key);
+        let mut parts = path.split(|byte| *byte == b'/');
+        let last = parts.next_back().unwrap_or_default();
         let names = match (is_listing, dir.is_object_store()) {
             (true, true) => Vec::new(),
-            (true, false) => {
-                let directories = key
-                    .rsplit_once('/')
-                    .map_or("", |(directories, _)| directories);
-                directories
-                    .split('/')
-                    .filter(|name| !name.is_empty())
-                    .map(str::as_bytes)
-                    .collect()
-            }
+            (true, false) => parts.filter(|name| !name.is_empty()).collect(),
             (false, _) if key.is_empty() => Vec::new(),
-            (false, _) => key_path::split(&dir, key)?,
+            (false, _) => key_path::split(&dir, &path)?,
         };
         for (at, name) in names.iter().enumerate() {
             let found = match !is_listing && at + 1 == names.len() {
@@ -411,7 +405,7 @@ impl Place {
         place.key = text(&names.join(&b'/'));
         match (is_listing, dir.is_object_store()) {
             (true, true) => key.clone_into(&mut place.key),
-            (true, false) => place.push_name(key.rsplit('/').next().unwrap_or_default().as_bytes()),
+            (true, false) => place.push_name(last),
             (false, _) => {}
         }
         Ok(place)

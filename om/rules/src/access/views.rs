@@ -14,6 +14,7 @@ use crate::error::{OmError, Result};
 use crate::state::content::etag;
 use crate::state::namespace::{self, Slot, StoredInode, key_path, markers};
 use crate::state::principal::Principal;
+use crate::store::layout_version::LayoutVersion;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -82,6 +83,10 @@ impl RowSource for Remembered<'_> {
 }
 
 impl Rows for Remembered<'_> {
+    fn layout(&self) -> LayoutVersion {
+        self.rows.layout()
+    }
+
     fn snapshot(&self) -> u64 {
         self.rows.snapshot()
     }
@@ -185,7 +190,8 @@ impl<'a> Visible<'a> {
         if dir.is_object_store() {
             return Ok(self.hidden_prefix(upload.key_name.as_bytes())?.is_some());
         }
-        let mut names = key_path::split(&dir, &upload.key_name)?;
+        let key = key_path::stored(self.rows, &dir, &upload.key_name);
+        let mut names = key_path::split(&dir, &key)?;
         names.pop();
         for name in names {
             let Some(id) = namespace::subdirectory_id(&self.rows, &dir, name)? else {
@@ -354,6 +360,10 @@ impl RowSource for Visible<'_> {
 }
 
 impl Rows for Visible<'_> {
+    fn layout(&self) -> LayoutVersion {
+        self.rows.layout()
+    }
+
     fn snapshot(&self) -> u64 {
         self.rows.snapshot()
     }

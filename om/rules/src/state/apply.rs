@@ -12,6 +12,7 @@ use ozone_proto::namespace::{
     BucketRow, Change, DirRef, Inode, InodeRow, Moment, Replication, VolumeRow,
 };
 use ozone_proto::om::Status;
+use ozone_proto::settings::Undelete;
 use ozone_tables::{BucketKey, Counter, InodeKey, NextIdKey, RootKey, VolumeKey};
 
 use crate::error::{OmError, Result, refuse};
@@ -60,6 +61,8 @@ pub struct CommandContext {
     pub uptime_ms: u64,
     /// The leader's default, used if neither the request nor the bucket sets a replication.
     pub default_replication: Option<Replication>,
+    /// The leader's default for a new bucket.
+    pub default_undelete: Option<Undelete>,
     /// Rows of file maps that the operations of the command have scanned so far.
     pub scanned_rows: Cell<usize>,
     /// Extents and ancestor directories that the operations have read so far. A batch ends when they are many.
@@ -243,6 +246,10 @@ impl RowSource for Apply<'_> {
 }
 
 impl Rows for Apply<'_> {
+    fn layout(&self) -> LayoutVersion {
+        self.command.layout
+    }
+
     fn derived(&self) -> Option<&ozone_kv::Derived> {
         self.rows.is_empty().then(|| self.rows.base().derived())
     }

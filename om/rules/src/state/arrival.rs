@@ -85,7 +85,8 @@ fn latest_above(
     key: &str,
     time_ms: fn(&InodeArrival) -> u64,
 ) -> Result<u64> {
-    let mut path = key_path::split(root, key)?;
+    let key = key_path::stored(rows, root, key);
+    let mut path = key_path::split(root, &key)?;
     path.pop();
     let (mut dir, mut latest_ms) = (*root, 0);
     for name in path {

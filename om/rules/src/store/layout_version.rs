@@ -13,7 +13,7 @@ impl LayoutVersion {
     /// The oldest layout that this software can open. It is that of release 0.5.0 (docs/adr/0061).
     pub const FIRST: Self = Self(NodeType::Om.oldest_layout());
     /// The layout that this software writes: that of the newest [`Feature`]. A release adds one layout.
-    pub const CURRENT: Self = Self(18);
+    pub const CURRENT: Self = Self(19);
 
     /// Returns the layout of a command, or the newest if no leader has stamped it.
     pub fn of(decided: &LeaderContext) -> Self {
@@ -87,6 +87,22 @@ pub enum Feature {
     Journal,
     /// A bucket can keep deleted and replaced files.
     Undelete,
+    /// A new bucket keeps deleted files by default.
+    DefaultUndelete,
+    /// The entry of a kept file in a filesystem bucket lists all its former directories.
+    KeptAncestors,
+    /// A bucket records the deleted names that it no longer keeps.
+    KeptLosses,
+    /// The copy of a key admits no more users than its source.
+    NarrowCopies,
+    /// The keys of a filesystem bucket have escapes, and mounts can remove the keys of an object store that are no paths.
+    EscapedNames,
+    /// A `Deny` also applies to the keys that the rename of a directory makes, and in a session policy to the source of a link.
+    DenialsOfTargets,
+    /// A mount can send its queue after an eviction, and changes of extended attributes set the stamp that fences it.
+    LateBatches,
+    /// A change of attributes can name the row from which it was derived.
+    ConditionalAttributes,
 }
 
 impl Feature {
@@ -119,6 +135,11 @@ impl Feature {
             | Self::Journal
             | Self::Undelete
             | Self::ProvisionalMarkers => 18,
+            Self::EscapedNames | Self::DenialsOfTargets => 19,
+            Self::LateBatches | Self::ConditionalAttributes => 19,
+            Self::DefaultUndelete | Self::KeptAncestors | Self::KeptLosses | Self::NarrowCopies => {
+                19
+            }
         })
     }
 }

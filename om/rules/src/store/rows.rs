@@ -4,12 +4,18 @@
 use ozone_kv::{Derived, Recording, RowSource};
 
 use crate::error::OmError;
+use crate::store::layout_version::LayoutVersion;
 
 /// A source from which the [tables](crate::tables) of the OM read.
 pub trait Rows: RowSource<Error = OmError> {
     /// Returns the index of the snapshot that these rows belong to, or 0 for the live database.
     fn snapshot(&self) -> u64 {
         0
+    }
+
+    /// Returns the layout of the command that is being applied, or the newest for a read.
+    fn layout(&self) -> LayoutVersion {
+        LayoutVersion::CURRENT
     }
 
     /// Precedes a long scan in a request that usually reads a few rows. Fails with [`OmError::NotInMemory`] for the view of an
@@ -29,6 +35,10 @@ impl<R: Rows + ?Sized> Rows for Recording<'_, R> {}
 impl<R: Rows + ?Sized> Rows for &R {
     fn snapshot(&self) -> u64 {
         (**self).snapshot()
+    }
+
+    fn layout(&self) -> LayoutVersion {
+        (**self).layout()
     }
 
     fn check_may_block(&self) -> Result<(), OmError> {

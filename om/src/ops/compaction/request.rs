@@ -46,7 +46,7 @@ impl WriteOperation for CompactRequest {
             match key_path::resolve(apply, &root, key) {
                 Ok(Some((dir, name, found))) if namespace::kind(&found.row) == InodeKind::File => {
                     // The backfill may not have reached the key.
-                    locations::set_key(apply, &found.row, &dir, name);
+                    locations::set_key(apply, &found.row, &dir, &name);
                     fragmented_files::add(
                         apply,
                         FileId::of(&root, &found.row),

@@ -2,8 +2,9 @@
 
 use std::borrow::Cow;
 
+use ozone_model::CopyLimit;
 use ozone_proto::journal::WriteSource;
-use ozone_proto::namespace::{DirRef, InodeRow};
+use ozone_proto::namespace::{DirRef, InodeRow, SourceMode};
 use ozone_proto::om::{CopiedKey, CopyKeyRequest, CopyKeyResponse, KeyArgs};
 use ozone_proto::version;
 use ozone_tables::FileId;
@@ -120,7 +121,7 @@ fn apply(request: &CopyKeyRequest, apply: &mut Apply<'_>) -> Result<CopyKeyRespo
             // The close of a file that Hadoop is writing announces it.
             && row.hsync_client == 0
         {
-            journal::record_write(apply, (&dir, name), &row, WriteSource::Copy)?;
+            journal::record_write(apply, (&dir, &name), &row, WriteSource::Copy)?;
         }
         row
     } else {
@@ -149,7 +150,7 @@ pub(super) fn as_rewrite<'r>(
             bucket_id: root.bucket_id,
             etag: etag::shown(&old.row),
         }));
-        writers::check_rewrite(apply, &marked.key_args, (&dir, name), &old.row)?;
+        writers::check_rewrite(apply, &marked.key_args, (&dir, &name), &old.row)?;
     }
     Ok(marked)
 }
@@ -275,7 +276,9 @@ pub(super) fn new_key(
     let args = &request.key_args;
     let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
     let root = namespace::bucket_root(&bucket);
-    check_path(apply, &root, &key_path::split(&root, &args.key_name)?)?;
+    let key = key_path::stored(apply, &root, &args.key_name);
+    let path = key_path::split(&root, &key)?;
+    check_path(apply, &root, &path)?;
     if !request.replace_tags() && !source.tags.is_empty() {
         if !is_from_snapshot(request) {
             new_objects::check_tag_source(apply, &request.source)?;
@@ -288,17 +291,26 @@ pub(super) fn new_key(
     Ok((root, new))
 }
 
+/// Returns the arguments of a key or a part that must admit no more users than `source`.
+pub(crate) fn with_source_mode(args: &KeyArgs, source: &InodeRow) -> KeyArgs {
+    KeyArgs {
+        source_mode: Some(SourceMode::of(source)),
+        ..args.clone()
+    }
+}
+
 fn copy(
     request: &CopyKeyRequest,
     (file, source): (FileId, &InodeRow),
     apply: &mut Apply<'_>,
 ) -> Result<InodeRow> {
-    let args = &request.key_args;
+    let args = &with_source_mode(&request.key_args, source);
     let (root, new) = new_key(request, source, apply)?;
     let target = FileId::of(&root, &new);
     let extents = page::share_all(apply, (file, source), (0, source.size), (target, 0))?;
     page::check_same_storage(source, &new, &extents)?;
     let row = with_content(args, new, (source.size, extents), &root, apply)?;
-    let path = key_path::split(&root, &args.key_name)?;
+    let key = key_path::stored(apply, &root, &args.key_name);
+    let path = key_path::split(&root, &key)?;
     put(args, &root, &path, (row, WriteSource::Copy), apply)
 }

@@ -170,7 +170,8 @@ fn append(
     page::check_same_storage(source, &new, &shared)?;
     let shared = store_copied_extents(apply, file, &shared)?;
     let row = with_content(args, new, (page.end, shared.clone()), &root, apply)?;
-    let path = key_path::split(&root, &args.key_name)?;
+    let key = key_path::stored(apply, &root, &args.key_name);
+    let path = key_path::split(&root, &key)?;
     let name = path[path.len() - 1];
     packing_queue::add(apply, &root, name, &row, &shared)?;
     if page.end < source.size {
@@ -181,6 +182,7 @@ fn append(
             offset: Some(page.end),
         });
     }
+    let args = &key::with_source_mode(args, source);
     let (dir, row) = publish(args, &root, &path, (row, WriteSource::Copy), apply)?;
     packing_queue::update_location(apply, &dir, name, &row)?;
     done(&request.copy, Some(&row), apply)

@@ -56,6 +56,25 @@ fn occupant(
     prefixes::at_path(apply, root, path)
 }
 
+/// Like [`occupant`], for a name that is about to be removed. That may be a key which a mount shows under an escaped name.
+fn departing(
+    apply: &Apply<'_>,
+    root: &DirRef,
+    name: &[u8],
+    is_directory: bool,
+) -> Result<Option<StoredInode>> {
+    let found = match (is_directory, name.ends_with(b"/")) {
+        _ if !apply.command.layout.has(Feature::EscapedNames) => None,
+        (true, true) => prefixes::directory(apply, root, name)?,
+        (false, false) => namespace::entry(apply, root, name)?,
+        _ => None,
+    };
+    match found {
+        None => occupant(apply, root, name, is_directory),
+        found => Ok(found),
+    }
+}
+
 /// Returns the directory of `name` with its new times. It follows the last change of the operation.
 fn parent(apply: &mut Apply<'_>, root: &DirRef, name: &[u8]) -> Result<Option<Inode>> {
     prefixes::index::settle(apply)?;
@@ -299,7 +318,7 @@ pub(crate) fn unlink(
     prefixes::check_known_parent(apply, root, &request.name, request.known_dir)?;
     let (name, holders) = (&request.name, request.holders.as_ref());
     let found =
-        occupant(apply, root, name, request.directory)?.ok_or_else(|| refuse::not_found(name))?;
+        departing(apply, root, name, request.directory)?.ok_or_else(|| refuse::not_found(name))?;
     if ![0, found.row.object_id].contains(&request.object_id) {
         return Err(refuse::stale(request.object_id));
     }
@@ -373,7 +392,7 @@ pub(crate) fn rename(
     let (from, to) = (&request.from_name, &request.to_name);
     prefixes::check_known_parent(apply, root, from, request.known_from_dir)?;
     prefixes::check_known_parent(apply, root, to, request.known_to_dir)?;
-    let source = occupant(apply, root, from, false)?
+    let source = departing(apply, root, from, false)?
         .ok_or_else(|| refuse::not_found(from))?
         .row;
     if namespace::is_dir(&source) {

@@ -133,7 +133,8 @@ pub fn store_key(
     new: InodeRow,
     apply: &mut Apply<'_>,
 ) -> Result<InodeRow> {
-    let path = key_path::split(root, &args.key_name)?;
+    let key = key_path::stored(apply, root, &args.key_name);
+    let path = key_path::split(root, &key)?;
     check_path(apply, root, &path)?;
     let row = committed_inode(args, new, root, apply)?;
     put(args, root, &path, (row, WriteSource::Put), apply)
@@ -214,6 +215,7 @@ pub(crate) fn publish(
         None => inherit(&mut row)?,
     }
     new_objects::settle_owner(apply, &mut row, root, &requested)?;
+    new_objects::narrow_copy(apply, &mut row, args);
     settle_marker(
         args,
         (root, name),

@@ -91,7 +91,8 @@ pub(super) fn open(
 ) -> Result<(OpenedKey, CreateKeyResponse)> {
     let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
     let root = namespace::bucket_root(&bucket);
-    let path = key_path::split(&root, &args.key_name)?;
+    let key = key_path::stored(apply, &root, &args.key_name);
+    let path = key_path::split(&root, &key)?;
     check_path(apply, &root, &path)?;
     let client = apply.next_id()?;
     let inode = new_inode(args, &bucket, apply)?;

@@ -111,7 +111,7 @@ pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<Delete
     let (dir, name, found) = key_path::resolve(apply, &root, &args.key_name)?
         .ok_or_else(|| key_path::not_found(&args.key_name))?;
     if !namespace::is_dir(&found.row) {
-        unlink::drop_name(apply, &dir, name, found, request.holders.as_ref())?;
+        unlink::drop_name(apply, &dir, &name, found, request.holders.as_ref())?;
         apply.touch_directory(&dir, 0)?;
         return Ok(DeleteKeyResponse::default());
     }
@@ -130,7 +130,7 @@ pub fn apply(request: &DeleteKeyRequest, apply: &mut Apply<'_>) -> Result<Delete
         ));
     }
     let below = usage::below(apply, &dir, ObjectId(id))?;
-    detach_tree(apply, (&dir, name), ObjectId(id), !empty)?;
+    detach_tree(apply, (&dir, &name), ObjectId(id), !empty)?;
     if !empty {
         usage::deleted_trees::reserve(apply, &dir, below)?;
         usage::unlinked::note_deleted_tree(apply, &bucket, &dir)?;
@@ -169,16 +169,16 @@ pub(super) fn delete_versioned(
 }
 
 /// An entry that S3 shows as a key.
-pub(crate) struct Object<'k> {
+pub(crate) struct Object {
     dir: DirRef,
-    name: &'k [u8],
+    name: Vec<u8>,
     found: StoredInode,
 }
 
-impl<'k> Object<'k> {
+impl Object {
     /// Only a key with a trailing slash matches a directory, and only a key without one matches a file. Inodes that S3
     /// does not list are not found.
-    pub(crate) fn find(apply: &Apply<'_>, root: &DirRef, key: &'k str) -> Result<Option<Self>> {
+    pub(crate) fn find(apply: &Apply<'_>, root: &DirRef, key: &str) -> Result<Option<Self>> {
         let Some((dir, name, found)) = key_path::resolve(apply, root, key)? else {
             return Ok(None);
         };
@@ -201,7 +201,7 @@ impl<'k> Object<'k> {
             mut found,
         } = self;
         if !namespace::is_dir(&found.row) {
-            unlink::drop_name(apply, &dir, name, found, holders)?;
+            unlink::drop_name(apply, &dir, &name, found, holders)?;
             apply.touch_directory(&dir, 0)?;
             return Ok(Emptied::Above(dir.parent_id));
         }

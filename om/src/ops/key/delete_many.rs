@@ -66,7 +66,7 @@ impl WriteOperation for DeleteObjectsRequest {
             let key = key.clone();
             let removed = ctx.leader.read_cached(move |rows| {
                 let found = key_path::resolve_with_markers(rows, &root, &key)?;
-                Ok(found.map(|(dir, name, found)| InodeRef::of(dir, name, &found.row)))
+                Ok(found.map(|(dir, name, found)| InodeRef::of(dir, &name, &found.row)))
             });
             let removed = ctx.leader.await_create(removed.await?).await;
             self.holders

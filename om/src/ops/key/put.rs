@@ -123,7 +123,8 @@ fn directory(args: &KeyArgs, root: &DirRef, apply: &mut Apply<'_>) -> Result<()>
             "a key with a trailing slash is a directory and cannot have content",
         ));
     }
-    let mut path = key_path::split(root, &args.key_name)?;
+    let key = key_path::stored(apply, root, &args.key_name);
+    let mut path = key_path::split(root, &key)?;
     let found = key_path::resolve(apply, root, &args.key_name)?.map(|(_, _, found)| found);
     etag::check_conditions(args, found.as_ref().map(|found| &found.row))?;
     let is_new = found.is_none();

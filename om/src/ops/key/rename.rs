@@ -61,7 +61,7 @@ async fn note_key_moved(request: &RenameKeyRequest, leader: &Leader) -> Result<(
         let bucket = namespace::bucket(rows, &args.volume_name, &args.bucket_name)?;
         let root = namespace::bucket_root(&bucket);
         let found = key_path::resolve(rows, &root, &request.to_key_name)?;
-        Ok(found.map(|(dir, name, found)| (found.row.object_id, dir, name.to_vec())))
+        Ok(found.map(|(dir, name, found)| (found.row.object_id, dir, name)))
     };
     if let Some((object, dir, name)) = leader.read(lookup).await? {
         leader.open_files.record_rename(object, dir, &name);
@@ -73,8 +73,10 @@ pub fn apply(request: &RenameKeyRequest, apply: &mut Apply<'_>) -> Result<Rename
     let args = &request.key_args;
     let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
     let root = namespace::bucket_root(&bucket);
-    let from = key_path::split(&root, &args.key_name)?;
-    let to = key_path::split(&root, &request.to_key_name)?;
+    let from = key_path::stored(apply, &root, &args.key_name);
+    let from = key_path::split(&root, &from)?;
+    let to = key_path::stored(apply, &root, &request.to_key_name);
+    let to = key_path::split(&root, &to)?;
     let from_dir = key_path::parent(apply, &root, &from)?
         .ok_or_else(|| key_path::not_found(&args.key_name))?;
     if namespace::child(apply, &from_dir, from[from.len() - 1])?.is_none() {

@@ -7,7 +7,9 @@
 pub(crate) mod list;
 pub(crate) mod write;
 
-use ozone_model::Redundancy;
+use std::borrow::Cow;
+
+use ozone_model::{CopyLimit, Redundancy};
 use ozone_proto::hdds::KeyValue;
 use ozone_proto::journal::WriteSource;
 use ozone_proto::namespace::{
@@ -21,6 +23,7 @@ use ozone_proto::om::{
 };
 use ozone_tables::{FileId, PartKey, UploadKey};
 
+use super::copy::key::with_source_mode;
 use super::copy::page::{self, MAX_EXTENTS};
 use super::inode::commit::{check_session, store_extents};
 use super::key::commit::{put, with_content};
@@ -37,6 +40,7 @@ use crate::state::limits::MAX_PARTS;
 use crate::state::namespace::{self, ROW_VERSION, key_path, unlink, versions};
 use crate::state::reads::uploads::find;
 use crate::state::{limits, usage};
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 /// Minimum size in bytes of every part except the last.
@@ -63,7 +67,8 @@ pub fn initiate(
     let args = &request.key_args;
     let bucket = namespace::bucket(apply, &args.volume_name, &args.bucket_name)?;
     let root = namespace::bucket_root(&bucket);
-    check_path(apply, &root, &key_path::split(&root, &args.key_name)?)?;
+    let key = key_path::stored(apply, &root, &args.key_name);
+    check_path(apply, &root, &key_path::split(&root, &key)?)?;
     let inode = new_inode(args, &bucket, apply)?;
     let id = format!("{}-{}", args.multipart_upload_id(), inode.object_id);
     let id = Redundancy::of_row(inode.replication).mark_upload_id(id);
@@ -78,6 +83,7 @@ pub fn initiate(
         exact_acl: args.exact_acl(),
         copied_weight: 0,
         rewritten_etag: None,
+        source_mode: None,
     };
     let key = UploadKey::new(&bucket.volume, &bucket.name, &args.key_name, &id);
     apply.put(tables::MULTIPART_INFO, &key, &row);
@@ -143,6 +149,7 @@ pub(crate) fn put_copy(
     let extents = share(apply, (from, to), FileId::of(&upload.root, &inode))?;
     page::check_same_storage(source, &inode, &extents)?;
     add_weight(&mut upload, &extents, apply)?;
+    let args = &with_source_mode(args, source);
     put_part(&upload, args, (inode, to - from, extents), apply)
 }
 
@@ -209,16 +216,7 @@ fn put_part(
             "the limit of a part's checksum is {MAX_ETAG} bytes"
         )));
     }
-    if let Some(etag) = writers::rewritten_etag(args, &upload.root)
-        && upload.row.rewritten_etag.is_none()
-        && writers::are_guarded(apply)
-    {
-        let row = MultipartRow {
-            rewritten_etag: Some(etag.chars().take(MAX_ETAG).collect()),
-            ..upload.row.clone()
-        };
-        apply.put(tables::MULTIPART_INFO, &upload.key, &row);
-    }
+    record_source(upload, args, apply);
     let blocks = extents
         .iter()
         .filter_map(in_block)
@@ -247,6 +245,26 @@ fn put_part(
     Ok(())
 }
 
+/// Records the source of a copied part in the upload, for its completion.
+fn record_source(upload: &Upload, args: &KeyArgs, apply: &mut Apply<'_>) {
+    let mut row = Cow::Borrowed(&upload.row);
+    if let Some(etag) = writers::rewritten_etag(args, &upload.root)
+        && row.rewritten_etag.is_none()
+        && writers::are_guarded(apply)
+    {
+        row.to_mut().rewritten_etag = Some(etag.chars().take(MAX_ETAG).collect());
+    }
+    if let Some(source) = args.source_mode
+        && apply.command.layout.has(Feature::NarrowCopies)
+    {
+        let limit = row.source_mode.map_or(source, |it| it.and(source));
+        row.to_mut().source_mode = Some(limit);
+    }
+    if let Cow::Owned(row) = row {
+        apply.put(tables::MULTIPART_INFO, &upload.key, &row);
+    }
+}
+
 /// Queues a part for reclamation, and subtracts it from the bucket's usage.
 fn release_part(upload: &Upload, part: PartRow, apply: &mut Apply<'_>) -> Result<()> {
     let inode = part.inode.unwrap_or_default();
@@ -266,7 +284,8 @@ pub fn complete(
         Err(missing) => return already_completed(args, apply)?.ok_or(missing),
         Ok(upload) => upload,
     };
-    let path = key_path::split(&upload.root, &args.key_name)?;
+    let key = key_path::stored(apply, &upload.root, &args.key_name);
+    let path = key_path::split(&upload.root, &key)?;
     check_path(apply, &upload.root, &path)?;
     let parts = load_listed_parts(&upload, &request.parts_list, apply)?;
     let mut new = InodeRow {
@@ -306,6 +325,7 @@ pub fn complete(
     let (bucket_id, rewritten) = (upload.root.bucket_id, upload.row.rewritten_etag.clone());
     let args = &KeyArgs {
         exact_acl: Some(upload.row.exact_acl),
+        source_mode: upload.row.source_mode,
         copy_of: rewritten.map(|etag| Box::new(CopiedKey { bucket_id, etag })),
         ..args.clone()
     };

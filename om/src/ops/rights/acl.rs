@@ -197,7 +197,7 @@ fn edit(apply: &mut Apply<'_>, object: &OzoneObj, edit: AclEdit<'_>) -> Result<b
             }
             _ => None,
         };
-        let reference = named.map(|(dir, name, _)| InodeRef::of(dir, name, &row));
+        let reference = named.map(|(dir, name, _)| InodeRef::of(dir, &name, &row));
         let at = (&slot, reference.as_ref());
         journal::record_at(apply, JournalOperation::Rights, at, &row)?;
         store(apply, &slot, row)?;

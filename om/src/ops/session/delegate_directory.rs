@@ -222,7 +222,7 @@ fn covered_files(
 ) -> Result<Option<Vec<u64>>> {
     let dir = namespace::dir_of(page.dir.as_ref())?;
     if dir.is_object_store() {
-        let found = namespace::prefixes::listing::page(rows, dir, page.prefix(), b"", limit)?;
+        let found = namespace::prefixes::listing::page(rows, dir, page.prefix(), b"", limit, true)?;
         let files = found
             .entries
             .iter()

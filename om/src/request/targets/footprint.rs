@@ -234,7 +234,8 @@ fn add_key(
     found: &mut Footprint,
 ) -> Result<Option<Scope>> {
     if !key.trim_matches('/').is_empty() {
-        for name in key_path::split(&dir, version::split(key).0)? {
+        let path = key_path::stored(rows, &dir, version::split(key).0);
+        for name in key_path::split(&dir, &path)? {
             let Some(child) = namespace::subdirectory_id(rows, &dir, name)? else {
                 found.change(Scope::of_entry(&dir, name));
                 return file_at(rows, &dir, name);

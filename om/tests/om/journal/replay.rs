@@ -127,7 +127,7 @@ impl Writer {
     /// Returns the place of `key` for a mount, with the id of its inode or 0.
     fn place(&self, key: &str) -> InodeRef {
         let store = self.om.state.store().unwrap();
-        let path = namespace::key_path::split(&self.root, key).unwrap();
+        let path = namespace::key_path::split(&self.root, key.as_bytes()).unwrap();
         let parent = namespace::key_path::parent(&*store, &self.root, &path);
         let (dir, name) = (
             parent.ok().flatten().unwrap_or(self.root),

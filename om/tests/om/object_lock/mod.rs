@@ -219,7 +219,7 @@ pub(crate) fn find(om: &Om, root: &DirRef, key: &str) -> (InodeRef, InodeRow) {
     (
         InodeRef {
             dir: Some(dir),
-            name: name.to_vec().into(),
+            name: name.into(),
             object_id: found.row.object_id,
         },
         found.row,

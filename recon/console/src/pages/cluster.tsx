@@ -84,7 +84,7 @@ const explainAdding = (count: number) =>
           On the new host, install the package and join with a token for a datanode (docs/operations/installation.md). The datanode appears
           here once it runs:
         </p>
-        <Command text="ozone join ADDRESS TOKEN" />
+        <Command text="echo TOKEN | ozone join ADDRESS -" />
         <p>
           For a cluster of <code>ozone up</code>, stop it and start it again with this option:
         </p>

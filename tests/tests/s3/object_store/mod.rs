@@ -107,13 +107,17 @@ fn an_object_store_snapshot_is_readable_and_immutable() {
     );
     assert_eq!(
         walk(&snapshot_dir),
-        ["a/", "dir/", "dir/file", "gone"].map(str::to_owned).into()
+        ["a/", "a/␛/", "a/␛/b", "a␛file", "dir/", "dir/file", "gone"]
+            .map(str::to_owned)
+            .into()
     );
     assert_eq!(
         fs::read(snapshot_dir.join("dir/file")).unwrap(),
         b"dir/file"
     );
-    assert_eq!(fs::read(snapshot_dir.join("gone")).unwrap(), b"gone");
+    for (path, key) in [("gone", "gone"), ("a␛file", "a"), ("a/␛/b", "a//b")] {
+        assert_eq!(fs::read_to_string(snapshot_dir.join(path)).unwrap(), key);
+    }
     assert_eq!(
         errno(fs::write(snapshot_dir.join("gone"), "")),
         Errno::EROFS

@@ -1,56 +1,118 @@
 //! Object-store buckets through the mount.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{Seek, SeekFrom, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::Path;
 use std::process::Command;
 use std::thread;
+use std::time::Duration;
 
 use nix::errno::Errno;
 use ozone_tests::content::bytes;
 use ozone_tests::shell::{errno, run};
+use ozone_tests::wait::wait_for;
 
 use super::KEYS;
 use super::fixture::{Fixture, walk};
 
 #[test]
-fn the_mount_shows_the_keys_that_are_paths_and_hides_the_others() {
+fn the_mount_shows_all_keys_and_escapes_those_that_are_no_paths() {
     let fixture = Fixture::shared();
-    for key in KEYS {
+    let long = format!("long/{}", "x".repeat(256));
+    for key in KEYS.iter().chain(&[&long, "n␛file", "100%"]) {
         fixture.put(key, key.as_bytes());
     }
-    fixture.put(&format!("long/{}", "x".repeat(256)), b"");
-    fixture.put("hidden/by", b"");
-    fixture.put("hidden", b"a file that a directory hides");
     let root = fixture.root();
-    let shown = walk(&root);
-    let wanted = [
-        "a/",
-        "a/b/",
-        "a/b/c",
-        "a-",
-        "a-b/",
-        "a-b/x",
-        "dir/",
-        "hidden/",
-        "hidden/by",
-        "long/",
-        "x/",
-        "z/",
-        "ü/",
-        "ü/日本",
-        "d d/",
-        "d d/e+f=g?h#i%j",
+    let files = [
+        ("100%", "100%"),
+        ("a␛file", "a"),
+        ("a/b␛file", "a/b"),
+        ("a/␛/b", "a//b"),
+        ("a/b/c", "a/b/c"),
+        ("␛/a", "/a"),
+        ("a-", "a-"),
+        ("a-b/x", "a-b/x"),
+        ("dir/..␛/up", "dir/../up"),
+        (".␛/x", "./x"),
+        ("x/.␛", "x/."),
+        ("ü/日本", "ü/日本"),
+        ("d d/e+f=g?h#i%j", "d d/e+f=g?h#i%j"),
+        ("n␛file␛", "n␛file"),
+        (&long, &long),
     ];
-    assert_eq!(shown, wanted.map(str::to_owned).into());
-    for key in ["a/b/c", "a-b/x", "ü/日本", "d d/e+f=g?h#i%j"] {
-        assert_eq!(fs::read(root.join(key)).unwrap(), key.as_bytes());
+    let (directories, shown): (BTreeSet<_>, BTreeSet<_>) =
+        walk(&root).into_iter().partition(|it| it.ends_with('/'));
+    assert_eq!(shown, files.map(|it| it.0.to_owned()).into());
+    assert!(directories.contains("z/") && directories.contains("␛/␛/"));
+    for (path, key) in files {
+        assert_eq!(fs::read_to_string(root.join(path)).unwrap(), key);
     }
     assert_eq!(errno(fs::metadata(root.join("nothing"))), Errno::ENOENT);
     let second = fixture.cluster.mount_again();
     let ino = |root: &Path| fs::metadata(root.join("a/b")).unwrap().ino();
     assert_eq!(ino(&root), ino(&fixture.root_in(&second)));
+}
+
+#[test]
+fn an_escaped_name_follows_its_key_and_can_be_renamed_and_removed() {
+    let fixture = Fixture::shared();
+    let (root, keys) = (
+        fixture.root(),
+        ["d//a", "d/..", "d/r", "d/r/1", "d/s", "d/s/1"],
+    );
+    for key in ["d/r/1", "d/s/1"] {
+        fixture.put(key, b"old");
+    }
+    let exist = || ["d/␛", "d/..␛", "d/r␛file"].map(|it| root.join(it).exists());
+    assert_eq!(exist(), [false; 3]);
+    for key in keys {
+        fixture.put(key, key.as_bytes());
+    }
+    // Without a lease, the kernel keeps the absence of a name for a moment.
+    wait_for(Duration::from_secs(30), || {
+        (exist() == [true; 3])
+            .then_some(())
+            .ok_or_else(|| "a name is absent".to_owned())
+    });
+
+    fs::write(root.join("d/r␛file"), "new").unwrap();
+    assert_eq!(fixture.get("d/r").unwrap(), b"new");
+    assert_eq!(errno(fs::write(root.join("d/t␛file"), "")), Errno::EINVAL);
+    assert_eq!(
+        errno(fs::metadata(root.join("x".repeat(256)))),
+        Errno::ENAMETOOLONG
+    );
+    fs::rename(root.join("d/s␛file"), root.join("d/t")).unwrap();
+    fs::rename(root.join("d/␛"), root.join("d/e")).unwrap();
+    assert_eq!(
+        fixture.list(&[]),
+        ["d/..", "d/e/a", "d/r", "d/r/1", "d/s/1", "d/t"]
+    );
+
+    fixture.put("d///b", b"");
+    fixture.put(&format!("d/{}", "x".repeat(256)), b"");
+    wait_for(Duration::from_secs(30), || {
+        fs::metadata(root.join("d/␛/␛/b")).map_err(|it| it.to_string())
+    });
+    run(&root, "rm", &["-r", "d"]);
+    assert_eq!(fixture.list(&[]), [""; 0]);
+}
+
+#[test]
+fn a_listing_continues_after_an_escaped_name() {
+    let fixture = Fixture::shared();
+    let root = fixture.root();
+    // A page with escaped names ends after the 256 names of the OM's first scan, which is among the pairs.
+    for n in 0..251 {
+        fs::write(root.join(format!("{n:03}")), "").unwrap();
+    }
+    for key in (0..8).flat_map(|n| [format!("p{n}"), format!("p{n}/x")]) {
+        fixture.put(&key, b"");
+    }
+    assert_eq!(fs::read_dir(&root).unwrap().count(), 251 + 16);
+    assert_eq!(walk(&root).len(), 251 + 24);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::store::rows::Rows;
 /// The storage of the names in a bucket.
 pub trait Layout: Sync {
     /// Splits a key into its path components. Refuses an invalid key.
-    fn path<'k>(&self, key: &'k str) -> Result<Vec<&'k [u8]>>;
+    fn path<'k>(&self, key: &'k [u8]) -> Result<Vec<&'k [u8]>>;
 
     /// Returns whether the key's syntax denotes a directory.
     fn is_directory_name(&self, key: &str) -> bool;

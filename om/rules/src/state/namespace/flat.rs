@@ -47,9 +47,9 @@ fn check_key(key: &[u8]) -> Result<()> {
 }
 
 impl Layout for Flat {
-    fn path<'k>(&self, key: &'k str) -> Result<Vec<&'k [u8]>> {
-        check_key(key.as_bytes())?;
-        Ok(vec![key.as_bytes()])
+    fn path<'k>(&self, key: &'k [u8]) -> Result<Vec<&'k [u8]>> {
+        check_key(key)?;
+        Ok(vec![key])
     }
 
     fn is_directory_name(&self, _: &str) -> bool {

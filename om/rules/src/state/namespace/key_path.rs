@@ -1,5 +1,8 @@
 //! Resolves keys of the object interface to locations in their bucket.
 
+use std::borrow::Cow;
+
+use ozone_common::escape;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, InodeRow, LocationRow};
 use ozone_proto::om::Status;
@@ -7,10 +10,35 @@ use ozone_proto::version;
 
 use crate::error::{OmError, Result};
 use crate::state::namespace::{self, StoredInode, bucket_layout, versions};
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 
-/// Validates a key and splits it into path components, according to the bucket's layout.
-pub fn split<'k>(root: &DirRef, key: &'k str) -> Result<Vec<&'k [u8]>> {
+/// The directory of a key, its name there, and its inode.
+pub type Resolved = (DirRef, Vec<u8>, StoredInode);
+
+/// Returns the path for which a key or a prefix stands. The names of a filesystem bucket are bytes, so their keys can have
+/// [escapes](escape). An object store keeps each key as it is.
+pub fn stored<'k>(
+    rows: &dyn Rows,
+    root: &DirRef,
+    key: &'k (impl AsRef<[u8]> + ?Sized),
+) -> Cow<'k, [u8]> {
+    match root.is_object_store() || !rows.layout().has(Feature::EscapedNames) {
+        true => key.as_ref().into(),
+        false => escape::from_text(key.as_ref()),
+    }
+}
+
+/// Returns the key under which a listing shows a path. Reverses [`stored`].
+pub fn shown<'p>(root: &DirRef, path: &'p [u8]) -> Cow<'p, str> {
+    match root.is_object_store() {
+        true => String::from_utf8_lossy(path),
+        false => escape::to_text(path),
+    }
+}
+
+/// Validates a [`stored`] key and splits it into path components, according to the bucket's layout.
+pub fn split<'k>(root: &DirRef, key: &'k [u8]) -> Result<Vec<&'k [u8]>> {
     bucket_layout::of(root).path(key)
 }
 
@@ -28,11 +56,7 @@ pub fn parent(rows: &impl Rows, root: &DirRef, path: &[&[u8]]) -> Result<Option<
 
 /// Returns the key's parent directory, last component and inode, if the key exists. `key` may be the
 /// [address](version::address) of a version. That of a delete marker fails with `DELETE_MARKER`.
-pub fn resolve<'k>(
-    rows: &impl Rows,
-    root: &DirRef,
-    key: &'k str,
-) -> Result<Option<(DirRef, &'k [u8], StoredInode)>> {
+pub fn resolve(rows: &impl Rows, root: &DirRef, key: &str) -> Result<Option<Resolved>> {
     match resolve_with_markers(rows, root, key)? {
         Some((.., found)) if found.row.is_delete_marker() => Err(deleted(
             Status::DeleteMarker,
@@ -44,13 +68,14 @@ pub fn resolve<'k>(
 }
 
 /// Like [`resolve`], but an address may name a delete marker.
-pub fn resolve_with_markers<'k>(
+pub fn resolve_with_markers(
     rows: &impl Rows,
     root: &DirRef,
-    key: &'k str,
-) -> Result<Option<(DirRef, &'k [u8], StoredInode)>> {
+    key: &str,
+) -> Result<Option<Resolved>> {
     let (key, version) = version::split(key);
-    let path = split(root, key)?;
+    let key = stored(rows, root, key);
+    let path = split(root, &key)?;
     let Some(dir) = parent(rows, root, &path)? else {
         return Ok(None);
     };
@@ -59,7 +84,7 @@ pub fn resolve_with_markers<'k>(
         Some(id) => versions::find(rows, &dir, name, id)?,
         None => namespace::child(rows, &dir, name)?,
     };
-    Ok(found.map(|found| (dir, name, found)))
+    Ok(found.map(|found| (dir, name.to_vec(), found)))
 }
 
 /// Returns the id of the directory `key`, and its row with usage and quota.

@@ -19,11 +19,10 @@ pub struct Tree;
 
 impl Layout for Tree {
     /// Ignores empty components. Requires at least one component, and refuses reserved names.
-    fn path<'k>(&self, key: &'k str) -> Result<Vec<&'k [u8]>> {
+    fn path<'k>(&self, key: &'k [u8]) -> Result<Vec<&'k [u8]>> {
         let names: Vec<&[u8]> = key
-            .split('/')
+            .split(|byte| *byte == b'/')
             .filter(|n| !n.is_empty())
-            .map(str::as_bytes)
             .collect();
         if names.is_empty() {
             return Err(OmError::refused(

@@ -1,6 +1,7 @@
 //! Reads by inode: Lookup, GetAttr, Open, GetExtents.
 
 use ozone_common::checksum::crc32c;
+use ozone_model::prefixes::split;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     DirRef, Extent, FileMap, GetAttrRequest, GetAttrResponse, GetExtentsRequest,
@@ -61,7 +62,15 @@ pub fn lookup(request: &LookupRequest, rows: &impl Rows) -> Result<LookupRespons
 fn lookup_path(request: &LookupRequest, root: &DirRef, rows: &impl Rows) -> Result<LookupResponse> {
     let path = &request.name[..];
     prefixes::check_known_parent(rows, root, path, request.known_dir)?;
-    let Some(found) = prefixes::at_path(rows, root, path)? else {
+    let found = if path.ends_with(b"/") {
+        // Only the slash tells the directory with the empty name from the one above it.
+        prefixes::directory(rows, root, path)?
+    } else if request.only_file {
+        namespace::entry(rows, root, path)?
+    } else {
+        prefixes::at_path(rows, root, path)?
+    };
+    let Some(found) = found else {
         prefixes::parent(rows, root, path)?;
         return request
             .absent_ok
@@ -74,7 +83,7 @@ fn lookup_path(request: &LookupRequest, root: &DirRef, rows: &impl Rows) -> Resu
     };
     Ok(LookupResponse {
         inode: Some(namespace::inode(root, name, without_map(found.row))),
-        hides_key,
+        hides_key: hides_key || namespace::check_name(split(name).1).is_err(),
         absence_leased: false,
     })
 }

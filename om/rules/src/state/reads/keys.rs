@@ -42,7 +42,7 @@ fn describe(args: &KeyArgs, with_locations: bool, rows: &impl Rows) -> Result<(K
         return Err(key_path::explain_absence(rows, &root, &args.key_name)?);
     };
     let mut row = found.row.clone();
-    let inode_ref = namespace::inode(&dir, name, super::inode::without_map(row.clone()));
+    let inode_ref = namespace::inode(&dir, &name, super::inode::without_map(row.clone()));
     let names = Names {
         volume: &args.volume_name,
         bucket: &args.bucket_name,
@@ -83,7 +83,7 @@ pub fn status(args: &KeyArgs, rows: &impl Rows) -> Result<KeyInfo> {
     } else {
         let found = key_path::resolve(rows, &root_of(volume, bucket, rows)?, key)?;
         let (dir, name, found) = found.ok_or_else(|| key_path::not_found(key))?;
-        namespace::inode(&dir, name, super::inode::without_map(found.row))
+        namespace::inode(&dir, &name, super::inode::without_map(found.row))
     };
     let row = inode.row.clone().unwrap_or_default();
     Ok(key_info::of(
@@ -149,11 +149,13 @@ pub fn list(request: &ListKeysRequest, rows: &impl Rows) -> Result<ListKeysRespo
         0 => MAX_PAGE,
         count => count.min(MAX_PAGE),
     };
+    let [start, prefix] =
+        [request.start_key(), request.prefix()].map(|it| key_path::stored(rows, &root, it));
     let mut walk = PageBuilder {
         rows,
         bucket: &bucket,
-        start: request.start_key().as_bytes(),
-        prefix: request.prefix().as_bytes(),
+        start: &start,
+        prefix: &prefix,
         limit,
         found: Vec::new(),
         bytes: 0,
@@ -249,7 +251,7 @@ impl PageBuilder<'_> {
         let names = Names {
             volume: &self.bucket.volume,
             bucket: &self.bucket.name,
-            key: &String::from_utf8_lossy(path),
+            key: &key_path::shown(&namespace::bucket_root(self.bucket), path),
         };
         let row = inode.row.clone().unwrap_or_default();
         self.found.push(key_info::of(names, row, Some(inode)));

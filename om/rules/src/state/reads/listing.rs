@@ -45,8 +45,16 @@ pub fn read_dir(request: &ReadDirRequest, rows: &impl Rows) -> Result<ReadDirRes
         let wanted = SCAN.min(limit + 1 - page.entries.len());
         let (found, resume) = match request.prefix.as_ref().filter(|_| dir.is_object_store()) {
             Some(prefix) => {
-                let found = prefixes::listing::page(rows, dir, prefix, &after, wanted)?;
+                let found = prefixes::listing::page(
+                    rows,
+                    dir,
+                    prefix,
+                    &after,
+                    wanted,
+                    request.with_all_keys,
+                )?;
                 page.hides_keys |= found.hides_keys;
+                page.shadowed.extend(found.shadowed);
                 let inode =
                     |(key, row): (Vec<u8>, _)| namespace::inode(dir, &key, without_map(row));
                 (found.entries.into_iter().map(inode).collect(), found.resume)

@@ -18,7 +18,7 @@ use crate::error::{Result, refuse};
 use crate::state::arrival;
 use crate::state::content::etag;
 use crate::state::namespace::cursor::{Order, TreeCursor, before};
-use crate::state::namespace::{self, bucket_layout, flat, implied, versions};
+use crate::state::namespace::{self, bucket_layout, flat, implied, key_path, versions};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -36,12 +36,18 @@ pub fn list(request: &ListObjectsRequest, rows: &impl Rows) -> Result<ListObject
         0 => MAX_PAGE,
         limit => limit.min(MAX_PAGE),
     };
-    let prefix = request.prefix().as_bytes();
+    let root = DirRef {
+        snapshot: rows.snapshot(),
+        ..namespace::bucket_root(&bucket)
+    };
+    let prefix = key_path::stored(rows, &root, request.prefix());
+    let after = key_path::stored(rows, &root, request.after());
     let mut walk = PageBuilder {
         rows,
-        prefix,
+        root,
+        prefix: &prefix,
         delimiter: request.delimiter().as_bytes(),
-        from: successor(request.after()).max(prefix.to_vec()),
+        from: successor(&after).max(prefix.to_vec()),
         limit,
 
         page: ListObjectsResponse::default(),
@@ -49,18 +55,17 @@ pub fn list(request: &ListObjectsRequest, rows: &impl Rows) -> Result<ListObject
         bytes: 0,
         arrivals: Vec::new(),
     };
-    if walk.common_prefix(request.after()).as_deref() == Some(request.after()) {
+    if walk.common_prefix(&after).as_deref() == Some(&after[..]) {
         // The previous page ended with this common prefix, so skip all its keys.
-        walk.from = prefix_end(request.after());
+        walk.from = prefix_end(&after);
     }
-    let root = DirRef {
-        snapshot: rows.snapshot(),
-        ..namespace::bucket_root(&bucket)
-    };
     if request.versions() && bucket.versioning.is_some() {
         walk.versions(&root, request)?;
     } else {
         bucket_layout::of(&root).list_objects(&root, &mut walk)?;
+        // An escape can sort differently from its byte, and `aws s3 sync` merges two sorted lists.
+        walk.page.objects.sort_by(|a, b| a.key.cmp(&b.key));
+        walk.page.common_prefixes.sort();
     }
 
     Ok(walk.page)
@@ -89,6 +94,7 @@ fn prefix_end(prefix: &[u8]) -> Vec<u8> {
 /// Builds one page of ListObjects.
 pub struct PageBuilder<'a> {
     rows: &'a dyn Rows,
+    root: DirRef,
     prefix: &'a [u8],
     delimiter: &'a [u8],
     /// The smallest key that may still be listed.
@@ -269,22 +275,19 @@ impl PageBuilder<'_> {
     fn offer(&mut self, key: &[u8], row: &InodeRow) -> Result<Flow> {
         let on = Ok(Flow::Continue);
         let listed = matches!(namespace::kind(row), InodeKind::File | InodeKind::Directory);
-        // S3 cannot represent names that are not UTF-8.
-        let Some(text) = std::str::from_utf8(key).ok().filter(|_| listed) else {
-            return on;
-        };
-        if key < self.from.as_slice() {
+        if !listed || key < self.from.as_slice() {
             return on;
         }
         if let Some(group) = self.common_prefix(key) {
             return self.offer_prefix(group);
         }
 
-        if !self.reserve(key, key.len()) {
+        let text = key_path::shown(&self.root, key);
+        if !self.reserve(&text) {
             return Ok(Flow::Stop);
         }
         self.page.objects.push(ListedObject {
-            key: Some(text.to_owned()),
+            key: Some(text.into_owned()),
             size: Some(row.size),
             modification_time: Some(arrival::of_key(row, self.ancestors_ms())),
             etag: (!namespace::is_dir(row)).then(|| etag::of(row)),
@@ -301,10 +304,8 @@ impl PageBuilder<'_> {
     }
 
     fn offer_prefix(&mut self, group: Vec<u8>) -> Result<Flow> {
-        let Ok(text) = String::from_utf8(group.clone()) else {
-            return Ok(Flow::Continue);
-        };
-        if !self.reserve(&group, group.len()) {
+        let text = key_path::shown(&self.root, &group).into_owned();
+        if !self.reserve(&text) {
             return Ok(Flow::Stop);
         }
         self.page.common_prefixes.push(text);
@@ -316,14 +317,14 @@ impl PageBuilder<'_> {
     }
 
     /// Reserves space for one more entry, and makes it the continuation marker. Returns false if the page is full.
-    fn reserve(&mut self, entry: &[u8], reply_size: usize) -> bool {
-        self.bytes += reply_size + ENTRY_OVERHEAD;
+    fn reserve(&mut self, entry: &str) -> bool {
+        self.bytes += entry.len() + ENTRY_OVERHEAD;
         if self.count == self.limit || (self.count > 0 && self.bytes > PAGE_BYTES) {
             self.page.more = Some(true);
             return false;
         }
         self.count += 1;
-        self.page.last = Some(entry.to_vec().into());
+        self.page.last = Some(entry.to_owned().into());
         true
     }
 }

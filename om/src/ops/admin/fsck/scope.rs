@@ -54,7 +54,7 @@ fn narrow(scope: &mut Scope, tree: &impl Rows, root: &DirRef, key: &str) -> Resu
         }
         Some((dir, name, _)) => {
             scope.directory = dir.parent_id;
-            scope.name = name.to_vec().into();
+            scope.name = name.into();
         }
         None => {
             let below = flat::bucket_key(tree, root)?.objects(format!("{key}/").as_bytes());

@@ -104,10 +104,11 @@ pub(crate) fn publish(
     let size = content.last().map_or(0, extents::end);
     let new = opened.row.inode.clone().unwrap_or_default();
     let row = with_content(args, new, (size, content), &opened.root, apply)?;
+    let key = key_path::stored(apply, &opened.root, key);
     commit::publish(
         args,
         &opened.root,
-        &key_path::split(&opened.root, key)?,
+        &key_path::split(&opened.root, &key)?,
         (row, WriteSource::Put),
         apply,
     )
@@ -115,7 +116,8 @@ pub(crate) fn publish(
 
 /// Returns the directory in which the file was opened, if its path still leads there.
 pub(super) fn unmoved_parent(apply: &Apply<'_>, opened: &OpenedKey) -> Result<Option<DirRef>> {
-    let path = key_path::split(&opened.root, &opened.row.key_name)?;
+    let key = key_path::stored(apply, &opened.root, &opened.row.key_name);
+    let path = key_path::split(&opened.root, &key)?;
     let id = opened.row.writer.as_ref().map(|writer| writer.parent_id);
     Ok(key_path::parent(apply, &opened.root, &path)?.filter(|dir| Some(dir.parent_id) == id))
 }

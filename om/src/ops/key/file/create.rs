@@ -96,7 +96,8 @@ pub(crate) fn apply(
 
 /// Returns the directory of the file. No deletion by S3 removes it from now on.
 fn parent(args: &KeyArgs, root: &DirRef, creates: bool, apply: &mut Apply<'_>) -> Result<DirRef> {
-    let path = key_path::split(root, &args.key_name)?;
+    let key = key_path::stored(apply, root, &args.key_name);
+    let path = key_path::split(root, &key)?;
     let dir = if creates {
         let (upper, rest) = path.split_at((path.len() - 1).min(MAX_CHECKED_LEVELS));
         let dir = upper

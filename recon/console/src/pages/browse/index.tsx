@@ -11,7 +11,7 @@ import { create } from './actions.ts';
 import { Deleted } from './deleted.tsx';
 import { History, HistoryLink } from './history.tsx';
 import { Listing } from './listing.tsx';
-import { Place } from './place.ts';
+import { pathOf, Place, shownName } from './place.ts';
 import { Preview } from './preview.tsx';
 import { useRights } from './rights.ts';
 import { createBucket } from './settings/actions.tsx';
@@ -24,9 +24,9 @@ import { Versions } from './versions.tsx';
 const POLL_MS = 3000;
 
 function Trail({ place: { parts, snapshot }, children }: Parent & { place: Place }) {
-  const names = ['All volumes', ...parts];
+  const names = ['All volumes', ...parts.map(shownName)];
   const step = (name: string, depth: number) => {
-    const target = { path: `/${parts.slice(0, depth).join('/')}`, snapshot: depth >= 2 && snapshot };
+    const target = { path: pathOf(parts.slice(0, depth)), snapshot: depth >= 2 && snapshot };
     return (
       <li>
         <a href={link('browse', target)}>{name}</a>

@@ -5,7 +5,7 @@ import type { Reply, Schema } from '../../types.ts';
 import { Icon } from '../../ui/icons.tsx';
 import { Badge, Button, type Column, IconButton, Table } from '../../ui/parts.tsx';
 import { deleteForGood, hide, rename, trash } from './actions.ts';
-import type { Place, Position } from './place.ts';
+import { type Place, type Position, shownName } from './place.ts';
 import { restore, restoreFromTrash } from './restore.tsx';
 import { mayDelete, mayRead, useRights } from './rights.ts';
 import { useSelection } from './selection.tsx';
@@ -29,7 +29,7 @@ function Name({ place, entry, position, fate }: Row & { position: Position }) {
     <div class="entry">
       <a href={place.linkTo(entry, position)}>
         <Icon name={icon} />
-        {entry.name}
+        {shownName(entry.name)}
       </a>
       {fate === 'deleted' && <Badge tone="critical">Deleted since</Badge>}
       {fate === 'changed' && <Badge tone="warning">Changed since</Badge>}

@@ -7,6 +7,12 @@ const TRASH_DEPTH = 3;
 /** Selects one page of a listing. */
 export type Position = { prefix?: string; after?: string };
 
+/** Only a further slash tells a directory with the empty name from the one above it. */
+export const pathOf = (parts: string[]) => `/${parts.join('/')}${parts.at(-1) === '' ? '/' : ''}`;
+
+/** Shows the empty name as a mount does. */
+export const shownName = (name: string) => name || '␛';
+
 /** A position in the namespace: the root, a volume, a bucket or a directory, now or in a snapshot. */
 export class Place {
   readonly parts: string[];
@@ -19,8 +25,10 @@ export class Place {
   readonly childKind: 'volume' | 'bucket' | 'directory';
 
   constructor(path: string, snapshot: string) {
-    this.parts = path.split('/').filter(Boolean);
-    this.path = `/${this.parts.join('/')}`;
+    // The key of an object can have empty parts, as in `logs//monday`.
+    const [, bucket, key] = path.match(/^(\/*[^/]+\/+[^/]+)\/(.+)$/s) ?? ['', path, ''];
+    this.parts = [...bucket.split('/').filter(Boolean), ...(key ? key.replace(/\/$/, '').split('/') : [])];
+    this.path = pathOf(this.parts);
     this.isInBucket = this.parts.length >= 2;
     this.bucket = this.isInBucket ? `/${this.parts.slice(0, 2).join('/')}` : '';
     this.snapshot = this.isInBucket ? snapshot : '';
@@ -28,7 +36,7 @@ export class Place {
   }
 
   child(name: string) {
-    return `/${[...this.parts, name].join('/')}`;
+    return pathOf([...this.parts, name]);
   }
 
   /** The path of an entry within its bucket. */

@@ -58,6 +58,13 @@ pub(super) fn entries_that_hadoop_cannot_address_break_no_listing(site: &Site) {
     ];
     site.create(DIR, &shown);
     site.create(DIR, &["12:00", "c\u{2000}", "c\u{2001}"]);
+    let escaped = ["12␛3A00", "c␛E2␛80␛80", "c␛E2␛80␛81", "␛FF"];
+    let mut shown = [&shown[..], &escaped].concat();
+    shown.sort_unstable();
+    let sorted = |mut names: Vec<String>| {
+        names.sort_unstable();
+        names
+    };
     let dir = site.mounted(DIR);
     fs::hard_link(dir.join("hard"), site.mounted("/vol/odd/second")).unwrap();
     fs::write(dir.join(OsStr::from_bytes(b"\xff")), "").unwrap();
@@ -69,18 +76,21 @@ pub(super) fn entries_that_hadoop_cannot_address_break_no_listing(site: &Site) {
     let slow = site
         .jvm
         .connect(&site.cluster.ofs().with("ozone.fs.listing.page.size", "2"));
-    assert_eq!(slow.list(DIR).unwrap(), shown);
+    assert_eq!(sorted(slow.list(DIR).unwrap()), shown);
     for method in ITERATORS {
         let exists = |path: &str| assert_eq!(site.ofs.status(path).unwrap()["directory"], false);
-        assert_eq!(iterate(site, method, DIR, exists), shown);
+        assert_eq!(sorted(iterate(site, method, DIR, exists)), shown);
     }
+    let [from, to] = ["12␛3A00", "13␛3A00"].map(|it| format!("{DIR}/{it}"));
+    assert!(site.ofs.rename(&from, &to).unwrap());
+    assert!(dir.join("13:00").exists());
     assert_throws(
         site.ofs.status("/vol/odd/dir/link0"),
         "FileNotFoundException",
     );
     wait_for(Duration::from_secs(120), || {
         let log = site.cluster.log();
-        log.contains("a listing omits entries")
+        log.contains("a listing omits symbolic links")
             .then_some(())
             .ok_or(log)
     });
@@ -98,7 +108,7 @@ fn a_call_passes_over_a_bounded_number_of_hidden_entries() {
     for n in 10_000..30_500 {
         symlink("target", dir.join(n.to_string())).unwrap();
     }
-    assert_throws(site.ofs.list("/vol/links"), "over 20000 entries in a row");
+    assert_throws(site.ofs.list("/vol/links"), "over 20000 symbolic links");
     site.create("/vol/links", &["2"]);
     let reads = site.cluster.om_requests("ReadDir");
     assert_eq!(site.ofs.list("/vol/links").unwrap(), ["2"]);

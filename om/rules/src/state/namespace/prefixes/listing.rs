@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use ozone_common::escape::KeyPart;
 use ozone_proto::namespace::{DirRef, InodeRow};
 
 use super::{describe, drafts_in, has_names, past};
@@ -16,16 +17,28 @@ use crate::tables;
 /// Keys that are read at a time: after a file, and after a subdirectory, whose further keys are skipped.
 const LONG_SCAN: usize = 128;
 const SHORT_SCAN: usize = 4;
+/// An empty name would precede all pages. It stands among them as a slash, which is no valid name either.
+const EMPTY_NAME: &[u8] = b"/";
 
 /// Consecutive names of a directory.
 #[derive(Default)]
 pub struct Page {
     /// The key or the prefix of each entry, with its row.
     pub entries: Vec<(Vec<u8>, InodeRow)>,
-    /// Whether keys are left out, because they are no paths or a directory has their name.
+    /// Whether the page has met keys that are no paths, or whose name a directory has.
     pub hides_keys: bool,
+    /// The object ids of the listed files whose name a directory has.
+    pub shadowed: Vec<u64>,
     /// The last name, unless the directory ends here.
     pub resume: Option<Vec<u8>>,
+}
+
+impl Page {
+    fn add_shadowed(&mut self, key: Vec<u8>, row: InodeRow) {
+        self.hides_keys = true;
+        self.shadowed.push(row.object_id);
+        self.entries.push((key, row));
+    }
 }
 
 /// All that has one name.
@@ -35,31 +48,48 @@ struct Name {
     is_directory: bool,
 }
 
-/// Returns the first `limit` names of the directory `prefix` that follow `after`. Hidden ones count.
+/// Returns the first `limit` names of the directory `prefix` that follow `after`. Keys that are no paths count, but are listed
+/// only `with_all_keys`, for a client that escapes their names.
 pub fn page(
     rows: &impl Rows,
     root: &DirRef,
     prefix: &[u8],
     after: &[u8],
     limit: usize,
+    with_all_keys: bool,
 ) -> Result<Page> {
     let (names, mut page) = (
         names(rows, root, prefix, after, limit + 1)?,
         Page::default(),
     );
     let has_more = names.len() > limit;
+    // The previous page may have ended between a directory and the file of the same name.
+    let previous = [prefix, after].concat();
+    if with_all_keys
+        && !after.is_empty()
+        && after != EMPTY_NAME
+        && has_names(rows, root, &[&previous[..], b"/"].concat(), None)?
+        && let Some(file) = namespace::entry(rows, root, &previous)?
+    {
+        page.add_shadowed(previous, file.row);
+    }
     for (name, found) in names.into_iter().take(limit) {
-        let (mut key, is_valid) = (
-            [prefix, &name].concat(),
-            namespace::check_name(&name).is_ok(),
-        );
-        page.hides_keys |= !is_valid || (found.is_directory && found.file.is_some());
-        if is_valid && found.is_directory {
-            key.push(b'/');
-            let row = describe(rows, root, &key)?.row;
-            page.entries.push((key, row));
-        } else if is_valid {
-            page.entries.extend(found.file.map(|row| (key, row)));
+        let text: &[u8] = if name == EMPTY_NAME { b"" } else { &name };
+        let (key, is_valid) = ([prefix, text].concat(), namespace::check_name(text).is_ok());
+        page.hides_keys |= !is_valid
+            || (found.is_directory && found.file.is_some())
+            || (with_all_keys && KeyPart::needs_mark(text));
+        if is_valid || with_all_keys {
+            if found.is_directory {
+                let key = [&key[..], b"/"].concat();
+                let row = describe(rows, root, &key)?.row;
+                page.entries.push((key, row));
+            }
+            match found.file {
+                Some(row) if !found.is_directory => page.entries.push((key, row)),
+                Some(row) if with_all_keys => page.add_shadowed(key, row),
+                _ => {}
+            }
         }
         page.resume = has_more.then_some(name);
     }
@@ -87,8 +117,7 @@ fn names(
                 (cursor, scan) = (rest, LONG_SCAN);
                 continue;
             };
-            // An empty name would precede all pages. It stands among them as a slash, which is no valid name either.
-            let name = &rest[..end.max(1)];
+            let name = if end == 0 { EMPTY_NAME } else { &rest[..end] };
             if name > after {
                 names.entry(name.to_vec()).or_default().is_directory = true;
             }

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use futures::future::join_all;
+use ozone_common::escape;
 use ozone_hadoop::om::{DeleteKeysRequest, DeleteKeysResponse};
 use ozone_model::hadoop::join;
 use ozone_proto::namespace::UnlinkRequest;
@@ -123,8 +124,7 @@ struct Place {
 
 impl Place {
     fn of_child(&self, parent_id: u64, child: &Entry) -> Self {
-        let name = std::str::from_utf8(&child.location.name).ok();
-        name.map(|name| join(&self.key, name))
+        Some(join(&self.key, &escape::to_text(&child.location.name)))
             .filter(|key| parent_id == self.object_id && key.len() <= MAX_PLACE_BYTES)
             .map_or_else(
                 || self.clone(),

@@ -116,6 +116,7 @@ impl Entry {
             limit,
             prefix: None,
             known_dir: None,
+            with_all_keys: false,
         };
         let page = reply_of!(call.read(Body::ReadDir(request)).await?, ReadDir)?;
         Ok((

@@ -1,6 +1,7 @@
 //! `listKeys` of the Java API. In an object store the client sends ListKeysLight. It walks a filesystem bucket itself.
 
 use bytes::Bytes;
+use ozone_common::escape;
 use ozone_hadoop::om::{BasicKeyInfo, ListKeysLightResponse, ListStatusRequest};
 use ozone_model::hadoop::{join, split};
 use ozone_proto::om::om_request::Body;
@@ -60,7 +61,8 @@ pub(super) async fn children(
     let Some(listed) = listed.filter(|_| start.is_empty() || start_directory == key) else {
         return Ok(Vec::new());
     };
-    let mut after = predecessor(prefix).max(Bytes::copy_from_slice(start.as_bytes()));
+    let [prefix, start] = [prefix, start].map(|it| escape::from_text(it.as_bytes()));
+    let mut after = predecessor(&prefix).max(Bytes::copy_from_slice(&start));
     let limit = usize::try_from(request.num_entries)
         .unwrap_or(usize::MAX)
         .max(1);
@@ -73,14 +75,10 @@ pub(super) async fn children(
         let shown = entries
             .into_iter()
             .filter(Entry::has_hadoop_kind)
-            .filter_map(|entry| {
-                let name = str::from_utf8(&entry.location.name)
-                    .ok()
-                    .filter(|it| it.starts_with(prefix))?;
-                Some((join(key, name), entry))
-            });
+            .filter(|entry| entry.location.name.starts_with(&prefix))
+            .map(|entry| (join(key, &escape::to_text(&entry.location.name)), entry));
         let page: Vec<_> = shown.take(limit).collect();
-        if !page.is_empty() || !more || !after.starts_with(prefix.as_bytes()) {
+        if !page.is_empty() || !more || !after.starts_with(&prefix) {
             return Ok(page);
         }
     }

@@ -5,6 +5,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use ozone_common::escape;
 use ozone_hadoop::om::{ListStatusLightResponse, ListStatusRequest, ListStatusResponse};
 use ozone_model::hadoop::{join, split};
 use ozone_proto::om::{KeyArgs, Status};
@@ -17,8 +18,6 @@ use crate::server::transport::hadoop::errors::unsupported;
 
 /// Maximum length of a name in bytes.
 const MAX_NAME: usize = 255;
-/// The client refuses a colon, and `java.net.URI` replaces these two spaces with others.
-const UNADDRESSABLE: [char; 3] = [':', '\u{2000}', '\u{2001}'];
 /// The hidden entries that one call passes over. The client cannot continue from one of them.
 pub(super) const MAX_HIDDEN: usize = 20_000;
 /// The least number of entries in a further read of a call.
@@ -73,7 +72,10 @@ async fn page(call: &Call<'_>, request: &ListStatusRequest) -> Result<Vec<(Strin
     let limit = u32::try_from(request.num_entries)
         .unwrap_or(u32::MAX)
         .max(2);
-    let (mut page, mut after) = (Vec::new(), predecessor(start_name));
+    let (mut page, mut after) = (
+        Vec::new(),
+        predecessor(&escape::from_text(start_name.as_bytes())),
+    );
     let (mut wanted, mut hidden) = (limit, 0);
     loop {
         let (entries, more) = listed
@@ -85,8 +87,9 @@ async fn page(call: &Call<'_>, request: &ListStatusRequest) -> Result<Vec<(Strin
             .map(|last| last.location.name.clone())
             .unwrap_or_default();
         for entry in entries {
-            if let Some(name) = shown_name(&entry) {
-                page.push((join(key, name), entry));
+            if entry.has_hadoop_kind() {
+                let name = escape::to_hadoop(&entry.location.name);
+                page.push((join(key, &name), entry));
             } else {
                 hidden += 1;
             }
@@ -96,7 +99,7 @@ async fn page(call: &Call<'_>, request: &ListStatusRequest) -> Result<Vec<(Strin
         }
         if hidden > MAX_HIDDEN {
             let message = format!(
-                "/{key} has over {MAX_HIDDEN} entries in a row that this client cannot address: use HttpFS or a mount"
+                "/{key} has over {MAX_HIDDEN} symbolic links and special files in a row: use HttpFS or a mount"
             );
             return Err(OmError::refused(Status::NotSupportedOperation, message));
         }
@@ -124,7 +127,7 @@ fn warn_of_hidden_entries(call: &Call<'_>, directory: &KeyArgs) {
         tracing::warn!(
             ?path,
             user = call.user(),
-            "a listing omits entries that Hadoop's client cannot address: use HttpFS or a mount"
+            "a listing omits symbolic links or special files, which Hadoop's client cannot describe: use HttpFS or a mount"
         );
     }
 }
@@ -137,15 +140,9 @@ fn as_missing(error: OmError) -> OmError {
     }
 }
 
-/// Returns `None` for an entry that the client could neither open nor send back as a start key.
-fn shown_name(entry: &Entry) -> Option<&str> {
-    let name = std::str::from_utf8(&entry.location.name).ok()?;
-    (entry.has_hadoop_kind() && !name.contains(UNADDRESSABLE)).then_some(name)
-}
-
 /// Returns the greatest possible name below `name`.
-pub(super) fn predecessor(name: &str) -> Bytes {
-    let mut below = name.as_bytes().to_vec();
+pub(super) fn predecessor(name: &[u8]) -> Bytes {
+    let mut below = name.to_vec();
     if let Some(last) = below.pop().and_then(|last| last.checked_sub(1)) {
         below.push(last);
         below.resize(MAX_NAME, u8::MAX);

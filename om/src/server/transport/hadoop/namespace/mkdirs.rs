@@ -1,6 +1,7 @@
 //! CreateDirectory: one Create for each missing directory of the path.
 
 use ozone_common::caller::NOBODY;
+use ozone_common::escape;
 use ozone_hadoop::om::{CreateDirectoryRequest, CreateDirectoryResponse};
 use ozone_model::hadoop::{UMASK, forced_mode, split};
 use ozone_proto::namespace::{CreateRequest, InodeKind};
@@ -52,7 +53,7 @@ async fn create_missing(call: &Call<'_>, args: &KeyArgs, first_step: usize) -> R
     for (height, (name, mode)) in missing.into_iter().enumerate().rev() {
         let request = CreateRequest {
             dir: Some(parent.inside()),
-            name: name.to_owned().into(),
+            name: escape::from_text(name.as_bytes()).into_owned().into(),
             kind: InodeKind::Directory.into(),
             // The client sends no mode.
             mode: mode.unwrap_or(0o777),
