@@ -5,6 +5,7 @@ mod directories;
 mod encryption;
 mod followers;
 mod history;
+mod known_names;
 mod takeover;
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -36,6 +37,7 @@ pub use self::directories::{Directories, DirectoryStore};
 use self::encryption::KnownEncryption;
 use self::followers::Followers;
 use self::history::{Generation, History};
+use self::known_names::KnownNames;
 pub use self::takeover::{CallWatcher, PendingCall};
 use crate::config::{ClientConfig, LocalOm};
 use crate::timesheet::Waiting;
@@ -112,6 +114,7 @@ struct Shared {
     cluster_id: OnceLock<AsciiMetadataValue>,
     history: History,
     encryption: KnownEncryption,
+    names: KnownNames,
     last_transport_error: Mutex<String>,
     watcher: OnceLock<CallWatcher>,
 }
@@ -150,6 +153,7 @@ impl OmClient {
             cluster_id: OnceLock::new(),
             history: History::default(),
             encryption: KnownEncryption::default(),
+            names: KnownNames::default(),
             last_transport_error: Mutex::default(),
             watcher: OnceLock::new(),
         };
@@ -281,13 +285,24 @@ impl OmClient {
         let body = Box::new(body);
         Box::pin(async move {
             let call = self.begin(&body);
-            let request = self.request(&call, body);
+            let mut request = self.request(&call, body);
             let _waiting = Waiting::for_om();
-            match self.shared.read_from_any(&request, self.pin).await {
-                Some(response) => outcome(response),
-                None => outcome(self.send(&call, &request, &AtomicU32::new(0)).await?),
+            loop {
+                let response = match self.shared.read_from_any(&request, self.pin).await {
+                    Some(response) => response,
+                    None => self.send(&call, &request, &AtomicU32::new(0)).await?,
+                };
+                if !self.shared.names.supply(&mut request, &response) {
+                    return self.conclude(&request, response);
+                }
             }
         })
+    }
+
+    fn conclude(&self, request: &OmRequest, response: Box<OmResponse>) -> Result<Option<Response>> {
+        let is_own = Arc::ptr_eq(&self.caller, &self.shared.process);
+        self.shared.names.learn(request, &response, is_own);
+        outcome(response)
     }
 
     /// Like [`call`](Self::call), for a change whose outcome must be known. If an OM may have received the call,
@@ -315,7 +330,7 @@ impl OmClient {
                     Err(ClientError::NoOm { .. } | ClientError::Timeout { .. })
                 );
                 if !unanswered || received.load(Ordering::Relaxed) == 0 {
-                    return outcome(response?);
+                    return self.conclude(&request, response?);
                 }
                 let waited = self.shared.clock.monotonic().saturating_sub(start);
                 if let Err(error) = response
@@ -450,6 +465,7 @@ impl OmClient {
             session_policy: self.claims.session_policy.clone(),
             signing_key: self.claims.signing_key.clone(),
             attached_policies: None,
+            known_names: self.shared.names.offer(&body),
             s3_action: self.claims.s3_action.map(str::to_owned),
             s3_versioned: self.claims.s3_versioned.then_some(true),
             unprivileged: self.claims.unprivileged.then_some(true),

@@ -8,6 +8,7 @@ mod posix;
 use std::net::IpAddr;
 
 use ozone_proto::namespace::{AclEntry, AclType};
+use ozone_proto::om::om_request::Body;
 
 pub use ozone_proto::acl_entry::{
     ALL, CREATE, DELETE, EVERY, LIST, NONE, READ, READ_ACL, WRITE, WRITE_ACL, network, s3,
@@ -21,6 +22,32 @@ pub const UNMAPPED: u32 = u32::MAX - 1;
 /// Marks the message of a `PERMISSION_DENIED` from an ACL or a policy, as in Apache Ozone. It is part of the protocol:
 /// the OMs store and compare their replies, so a field in its place needs a new layout version.
 pub const MISSING_RIGHT: &str = " permission to access ";
+
+/// Precedes the id at the end of a `PERMISSION_DENIED` that asks for the name of a directory.
+pub const HIDDEN_DIRECTORY: &str =
+    "the request lacks the name of a directory whose parent its user may not list: #";
+/// The most `known_names` of a request that the OM reads. It limits the guesses in one request.
+pub const MAX_KNOWN_NAMES: usize = 256;
+
+/// Returns the id of the directory for whose name the message of a refusal asks.
+pub fn hidden_directory(message: &str) -> Option<u64> {
+    message.strip_prefix(HIDDEN_DIRECTORY)?.parse().ok()
+}
+
+/// Whether the request can reveal the entries or the content below a directory that it names by id. None of these enters the log.
+pub fn needs_known_names(request: &Body) -> bool {
+    matches!(
+        request,
+        Body::Lookup(_)
+            | Body::ReadDir(_)
+            | Body::DelegateDirectory(_)
+            | Body::GetAttr(_)
+            | Body::GetExtents(_)
+            | Body::GetUsage(_)
+            | Body::Locate(_)
+            | Body::CheckAccess(_)
+    )
+}
 
 /// Begins the message of an `INVALID_REQUEST` for an ACL in a bucket that has disabled them. Release 0.3 would take a
 /// new status for success.

@@ -15,6 +15,7 @@ use crate::access::rights::Right;
 use crate::error::{OmError, Result};
 use crate::state::namespace;
 use crate::state::principal::Principal;
+use crate::store::layout_version::Feature;
 
 /// Why a right is granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -226,6 +227,15 @@ impl Principal {
                 let action = question(&whole).exact_action();
                 return Err(format!("the session policy does not allow s3:{action}"));
             }
+        }
+        // Anyone can make a link, so a `Deny` must also be matched against the name of the link's source.
+        let source = place.resolved.as_ref().filter(|it| it.1 != place.bucket);
+        let in_source = source.map(|(_, bucket)| format!("{bucket}{inside}"));
+        if let Some((policy, resource)) = self.session_policy.as_ref().zip(in_source.as_deref())
+            && self.layout.has(Feature::DenialsOfTargets)
+            && let Effect::Deny(name) = policy::evaluate(policy, &question(resource))
+        {
+            return Err(format!("statement {name} of the session policy denies it"));
         }
         // A policy can neither lock out the bucket's owner from itself, nor open itself to others.
         let is_exempt = self.standing == Standing::Exempt || right == Right::Own;

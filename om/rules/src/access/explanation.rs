@@ -64,6 +64,7 @@ impl Principal {
             },
             standing,
             is_confined: false,
+            known_names: None,
             subtree: None,
             is_for_any_user: false,
             session_policy: None,

@@ -1,11 +1,13 @@
 //! Keeps names and hidden files from callers that guess object ids, which are consecutive.
 
 use ozone_model::NativeAcl;
-use ozone_proto::om::Standing;
+use ozone_model::native_acl::{HIDDEN_DIRECTORY, LIST};
+use ozone_proto::om::{Standing, Status};
 
 use super::place::{BUCKET, Depth, Place};
 use super::rights::Right;
-use crate::error::{Result, refuse};
+use crate::error::{OmError, Result, refuse};
+use crate::state::namespace;
 use crate::state::principal::Principal;
 use crate::state::target::Target;
 use crate::store::layout_version::Feature;
@@ -63,6 +65,53 @@ impl Principal {
         is_shown
             .then_some(())
             .ok_or_else(|| refuse::stale(row.object_id))
+    }
+
+    /// Refuses a read by id below a directory whose name the caller has no way to learn, unless the request has that name.
+    /// A secret name in a directory of mode 0711 then protects a subdirectory, as it does on a local filesystem.
+    pub(super) fn check_path_known(&self, target: Target<'_>, place: &Place) -> Result<()> {
+        // The id of a directory in an object store is a hash of its path.
+        let is_checked = !self.may_resolve_ids() && place.flat_root.is_none();
+        let Some(known) = self.known_names.as_ref().filter(|_| is_checked) else {
+            return Ok(());
+        };
+        let given = String::from_utf8_lossy(match target {
+            Target::Entry(_, name) | Target::EntryInBucket(_, name) => &name[..],
+            Target::Inode(Some(inode)) => &inode.name[..],
+            Target::Listing(_) | Target::ObjectId(_) => &[],
+            _ => return Ok(()),
+        });
+        let path = Vec::from_iter(place.above.iter().chain(&place.target).skip(BUCKET));
+        let names = Vec::from_iter(place.key.split('/'));
+        for (depth, (pair, name)) in path.windows(2).zip(&names).enumerate() {
+            let (above, directory) = (pair[0], pair[1]);
+            let may_list = || {
+                let listing = Place {
+                    depth: if depth == 0 {
+                        Depth::Bucket
+                    } else {
+                        Depth::Key
+                    },
+                    above: place.above[..BUCKET + depth].to_vec(),
+                    target: Some(above.clone()),
+                    key: names[..depth].iter().flat_map(|it| [*it, "/"]).collect(),
+                    version: None,
+                    ..place.clone()
+                };
+                self.decide(Right::List, None, &listing).is_ok()
+            };
+            let is_known = !namespace::is_dir(directory)
+                || above.rights_of(&self.identity) & LIST != 0
+                || directory.is_owned_by(&self.identity)
+                || given == *name
+                || known.iter().any(|it| it == name)
+                || may_list();
+            if !is_known {
+                let message = format!("{HIDDEN_DIRECTORY}{}", directory.object_id);
+                return Err(OmError::refused(Status::PermissionDenied, message));
+            }
+        }
+        Ok(())
     }
 }
 

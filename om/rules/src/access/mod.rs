@@ -152,6 +152,9 @@ impl Principal {
             .decide(right, action, &place)
             .or_else(|refusal| self.ground_of_any_user(right, &place).ok_or(refusal))?;
         self.check_name_known(right, target, &place)?;
+        if ground == Ground::Acl {
+            self.check_path_known(target, &place)?;
+        }
         let is_recursive = right == Right::List
             && (matches!(target, Target::Listing(page) if place.flat_root.is_some() && page.prefix.is_none())
                 || matches!(target, Target::Key(..) | Target::BucketMetadata(..)));

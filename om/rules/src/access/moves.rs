@@ -16,6 +16,7 @@ use super::{policy, rules};
 use crate::error::{OmError, Result};
 use crate::state::namespace;
 use crate::state::principal::Principal;
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -26,12 +27,33 @@ impl Principal {
     /// Checks the rename of a directory, after the rights on each of its names.
     pub(super) fn check_move(&self, from: &Place, to: &Place, rows: &dyn Rows) -> Result<()> {
         self.check_checkpoint_move(from, to)?;
+        self.check_new_keys(to)?;
         if self.may_gain_grants(from, to)
             && self.decide(Right::Move, None, from)? != Ground::Authority
         {
             self.check_entries(&rows, from)?;
         }
         Ok(())
+    }
+
+    /// Refuses if a `Deny` may forbid the caller to put one of the keys that the rename makes below `to`.
+    fn check_new_keys(&self, to: &Place) -> Result<()> {
+        let resource = format!("/{}", to.key);
+        let question = self.question("putobject", &resource);
+        let denial = to
+            .rules
+            .policy
+            .as_ref()
+            .filter(|_| self.layout.has(Feature::DenialsOfTargets))
+            .and_then(|it| policy::denial_of_action_below(it, &question));
+        denial.map_or(Ok(()), |name| {
+            let message = format!(
+                "User {} may not move a directory to {}, because statement {name} of the bucket policy denies s3:PutObject below it: move its entries one by one",
+                self.identity.user,
+                to.label.as_ref().unwrap_or(&to.key)
+            );
+            Err(OmError::refused(Status::PermissionDenied, message))
+        })
     }
 
     /// Whether the policy or a prefix ACL may grant any user more below `to` than below `from`.

@@ -1,6 +1,6 @@
 //! The identity against which [`crate::access`] checks rights.
 
-use ozone_model::native_acl::{Identity, UNMAPPED};
+use ozone_model::native_acl::{Identity, MAX_KNOWN_NAMES, UNMAPPED, needs_known_names};
 use ozone_proto::identity::AttachedPolicies;
 use ozone_proto::namespace::{Policy, RequestFacts};
 use ozone_proto::om::{OmRequest, Standing};
@@ -20,6 +20,8 @@ pub struct Principal {
     pub subtree: Option<String>,
     /// Whether the request is from a host that squashes root, for a file that any of its users may have open.
     pub(crate) is_for_any_user: bool,
+    /// The names by which the caller shows that it has not guessed the id of a directory. `None` if the request needs none.
+    pub(crate) known_names: Option<Vec<String>>,
     pub session_policy: Option<Policy>,
     /// The named policies of the caller and of its groups.
     pub(crate) attached: AttachedPolicies,
@@ -46,7 +48,18 @@ impl Principal {
         let is_mapped = |id: &u32| *id != UNMAPPED;
         // An undecodable policy allows nothing.
         let decode = |bytes: &bytes::Bytes| Policy::decode(&**bytes).unwrap_or_default();
+        // The OM itself finds the ids for the paths of a Hadoop client.
+        let needs_names = decided.confined()
+            && context.interface() != "hadoop"
+            && request.body.as_ref().is_some_and(needs_known_names);
+        let known_names = needs_names.then(|| {
+            let paths = context.known_names.iter();
+            let names = paths.flat_map(|it| it.split(|byte| *byte == b'/'));
+            let texts = names.map(|it| String::from_utf8_lossy(it).into_owned());
+            texts.take(MAX_KNOWN_NAMES).collect()
+        });
         Some(Self {
+            known_names,
             identity: Identity {
                 user: user.user_name().to_owned(),
                 groups: context.groups.clone(),

@@ -2,6 +2,7 @@
 
 pub(crate) mod acls;
 pub(crate) mod checked_mount;
+mod denials;
 mod directories;
 mod guards;
 pub(crate) mod history;

@@ -1,8 +1,8 @@
 //! An ordinary user's raw requests for a directory that it may search, but not list.
 
 use ozone_proto::namespace::{
-    DirRef, GetAttrRequest, GetExtentsRequest, InodeKind, InodeRef, OpenRequest, RenameRequest,
-    SetAttrRequest,
+    DirRef, GetAttrRequest, GetExtentsRequest, InodeKind, InodeRef, LocateRequest, LookupRequest,
+    OpenRequest, ReadDirRequest, RenameRequest, SetAttrRequest,
 };
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
@@ -43,6 +43,50 @@ fn uses(file: &InodeRef, session: u64) -> [Body; 4] {
             ..Default::default()
         }),
     ]
+}
+
+#[tokio::test]
+async fn an_id_opens_a_hidden_subdirectory_only_with_its_name() {
+    let cluster = secure::start_with(0, true, "");
+    let [root, user] = ["root", UNPRIVILEGED_USER].map(|it| User::new(&cluster, it));
+    for (mode, by_id) in [(0o755, Status::Ok), (0o711, Status::PermissionDenied)] {
+        let mut dir = directory(&root, mode).await;
+        for name in ["secret", "below"] {
+            let request = create_request(dir, name, InodeKind::Directory, 0o755);
+            root.succeed(Body::Create(request)).await;
+            dir = dir_ref(&root.lookup(dir, name).await.unwrap());
+        }
+        let file = root.create(dir, "index", 0o644).await.r#ref;
+        for body in [
+            Body::ReadDir(ReadDirRequest {
+                dir: Some(dir),
+                ..Default::default()
+            }),
+            Body::Lookup(LookupRequest {
+                dir: Some(dir),
+                name: "index".into(),
+                ..Default::default()
+            }),
+            Body::GetExtents(GetExtentsRequest {
+                r#ref: file.clone(),
+                ..Default::default()
+            }),
+            Body::Locate(LocateRequest {
+                object_id: dir.parent_id,
+                ..Default::default()
+            }),
+        ] {
+            for (name, expected) in [("guess", by_id), ("secret", Status::Ok)] {
+                let mut request = user.request(Some(body.clone()));
+                let context = request.context.as_mut().unwrap();
+                (context.known_names, context.interface) =
+                    (vec![name.into()], Some("hadoop".into()));
+                let reply = user.send(request).await;
+                assert_eq!(reply.status(), expected, "{mode:o}, {name}: {body:?}");
+                assert!(!reply.message().contains("secret"), "{reply:?}");
+            }
+        }
+    }
 }
 
 #[tokio::test]

@@ -109,6 +109,24 @@ pub(super) fn within_bucket(
 
 /// Returns the name of a statement that may deny the caller something below the directory in `question`.
 pub(super) fn denial_below<'p>(policy: &'p Policy, question: &Question<'_>) -> Option<&'p str> {
+    first_denial_below(policy, question, |_| true)
+}
+
+/// Like [`denial_below`], for the action in `question` alone.
+pub(super) fn denial_of_action_below<'p>(
+    policy: &'p Policy,
+    question: &Question<'_>,
+) -> Option<&'p str> {
+    first_denial_below(policy, question, |it| {
+        covers(it, question.action, question.caller)
+    })
+}
+
+fn first_denial_below<'p>(
+    policy: &'p Policy,
+    question: &Question<'_>,
+    is_relevant: impl Fn(&Statement) -> bool,
+) -> Option<&'p str> {
     let directory = format!("{}/", question.resource.trim_end_matches('/'));
     let may_match = |pattern: &String| may_match_below(pattern, &directory);
     // Release 0.3 assumes that its conditions hold.
@@ -116,7 +134,7 @@ pub(super) fn denial_below<'p>(policy: &'p Policy, question: &Question<'_>) -> O
     let mut denials = policy
         .statements
         .iter()
-        .filter(|it| it.deny && names_caller(it, question.caller))
+        .filter(|it| it.deny && names_caller(it, question.caller) && is_relevant(it))
         .filter(|it| general_conditions(it).all(may_hold));
     let found = denials.find(|it| it.except_resources || it.resources.iter().any(may_match));
     found.map(|statement| &*statement.name)
