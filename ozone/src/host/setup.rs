@@ -177,7 +177,11 @@ fn apply_restored_settings(host: &Host) -> Result<()> {
 /// `ozone join`. Blocks.
 pub(crate) fn join(args: &JoinArgs, given: &Config) -> Result<()> {
     let token: JoinToken = match args.token.as_str() {
-        "-" => std::io::read_to_string(std::io::stdin())?.parse()?,
+        "-" => std::io::stdin()
+            .lines()
+            .next()
+            .context("standard input has no token")??
+            .parse()?,
         text => text.parse()?,
     };
     ensure!(

@@ -102,6 +102,7 @@ fn create(host: &Host, terms: &JoinTerms) -> Result<JoinToken> {
     Ok(block_on(ozone_scm::create_join_token(&options, terms))?)
 }
 
+/// Returns the command for the new host. All its users could read an argument in the process list, but `echo` is built into the shell.
 pub(super) fn command(host: &Host, token: &JoinToken) -> String {
-    format!("ozone join {} {token}", host.address)
+    format!("echo {token} | ozone join {} -", host.address)
 }

@@ -49,10 +49,11 @@ write_old_files() {
 
 # Runs the manual's command, with the address and the token in the text $1.
 join_first_zone() {
-  local command invitation
+  local command token address
   command=$(block "$MANUAL/installation.md" 'Each further server' sh)
-  invitation=$(awk '$1 $2 == "ozonejoin" { print $3, $4; exit }' <<<"$1")
-  eval "${command/ADDRESS TOKEN/$invitation} --disk /srv/disk3 --disk /srv/disk4 --rack /zone1/rack1"
+  read -r token address < <(awk '$4 $5 == "ozonejoin" { print $2, $6; exit }' <<<"$1")
+  command=${command/ADDRESS/$address}
+  eval "${command/TOKEN/$token} --disk /srv/disk3 --disk /srv/disk4 --rack /zone1/rack1"
 }
 
 balancer_is() { ozone admin containerbalancer status --json | jq -e "$1"; }

@@ -13,11 +13,20 @@ pub fn page(heading: &str) -> String {
 
 /// Returns the page's command, with the address and the token of the printed command number `index`.
 pub fn join(heading: &str, printed: &str, index: usize) -> String {
-    let mut commands = printed
-        .lines()
-        .filter_map(|line| line.trim().strip_prefix("ozone join "));
-    let words: Vec<_> = commands.nth(index).expect(printed).split(' ').collect();
-    page(heading).replace("ADDRESS TOKEN", &words[..2].join(" "))
+    fill_in(&page(heading), printed, index)
+}
+
+/// Gives a `command` of the manual the address and the token of the printed command number `index`.
+pub fn fill_in(command: &str, printed: &str, index: usize) -> String {
+    let mut invitations = printed.lines().filter_map(|line| {
+        let (token, rest) = line
+            .trim()
+            .strip_prefix("echo ")?
+            .split_once(" | ozone join ")?;
+        Some((token, rest.split(' ').next()?))
+    });
+    let (token, address) = invitations.nth(index).expect(printed);
+    command.replace("ADDRESS", address).replace("TOKEN", token)
 }
 
 /// Hosts poll for new managers.

@@ -41,7 +41,7 @@ pub(crate) fn address(host: usize) -> Ipv4Addr {
 /// Returns a command that mounts, with the FUSE features of that client.
 fn with_kernel_of(client: usize, command: &str) -> String {
     match client {
-        OLD_CLIENT => format!("OZONE_TEST_LINUX_5_14=1 {command}"),
+        OLD_CLIENT => command.replace("ozone join", "OZONE_TEST_LINUX_5_14=1 ozone join"),
         _ => command.to_owned(),
     }
 }

@@ -10,7 +10,7 @@ use ozone_tests::pages::commands_under;
 
 use super::assert_three_managers;
 use ozone_tests::hosts::Hosts;
-use ozone_tests::hosts::manual::{SERVER, join, page, wait_until_managers_are_known};
+use ozone_tests::hosts::manual::{SERVER, fill_in, join, page, wait_until_managers_are_known};
 
 const CLIENT: usize = 5;
 /// Is set for the cluster at its installation.
@@ -26,7 +26,10 @@ fn address(host: usize) -> String {
 /// Returns the commands of a task. The manual may use at most three, and none that edits a file.
 fn task(name: &str, heading: &str) -> String {
     let commands = commands_under(&format!("docs/operations/{name}.md"), heading);
-    let is_plain = |line: &str| line.starts_with("ozone ") && !line.contains([';', '&', '|', '>']);
+    let is_plain = |line: &str| {
+        let line = line.trim_start_matches("echo TOKEN | ");
+        line.starts_with("ozone ") && !line.contains([';', '&', '|', '>'])
+    };
     assert!(
         commands.lines().count() <= 3 && commands.lines().all(is_plain),
         "{heading:?} of {name}.md needs more than three ozone commands:\n{commands}"
@@ -190,15 +193,11 @@ fn replace_manager(hosts: &mut Hosts) {
     assert_writers_advance(hosts);
     hosts.eventually(2, &format!("{list}; grep '^{dead}  *down' /srv/list"));
     let printed = hosts.run(2, on_manager);
-    let invitation = printed
-        .lines()
-        .find_map(|line| line.trim().strip_prefix("ozone join "));
-    let words = Vec::from_iter(invitation.expect(&printed).split(' ').take(2));
 
     hosts.erase(1);
     hosts.boot(1);
     hosts.run(1, ACCOUNT);
-    hosts.run(1, &on_new_host.replace("ADDRESS TOKEN", &words.join(" ")));
+    hosts.run(1, &fill_in(on_new_host, &printed, 0));
     assert_three_managers(hosts, 1);
     hosts.eventually(
         2,
