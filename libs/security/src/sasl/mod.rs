@@ -80,3 +80,13 @@ fn max_plaintext(peer_buffer: u32) -> Result<usize, SaslError> {
     }
     Ok((peer_buffer.min(MAX_BUFFER) - WRAP_OVERHEAD) as usize)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn by_default_no_token_crosses_the_network_in_clear_text() {
+        assert_eq!(Qop::offered(&Config::default()).unwrap(), [Qop::Privacy]);
+    }
+}

@@ -63,7 +63,10 @@ fn manage(
 
 #[test]
 fn another_host_needs_a_ticket_or_a_token() {
-    let site = Site::start(1, &[]);
+    let site = Site::start(
+        1,
+        &[("hadoop.rpc.protection", "authentication,integrity,privacy")],
+    );
     let jvm = site.jvm(1, &mut site.java("none"));
     for level in ["authentication", "integrity", "privacy"] {
         let by_ticket = jvm
@@ -100,7 +103,7 @@ fn another_host_needs_a_ticket_or_a_token() {
 #[test]
 #[ignore = "make conformance"]
 fn a_token_survives_a_failover_and_ends_on_open_connections() {
-    let mut site = Site::start(3, &[("hadoop.rpc.protection", "privacy")]);
+    let mut site = Site::start(3, &[]);
     site.kdc.kinit(OWNER);
     let (jvm, ofs) = (site.jvm(1, &mut site.java(OWNER)), site.ofs("privacy"));
     let launcher = jvm.connect(&ofs);
@@ -171,7 +174,7 @@ fn a_token_expires_and_an_unmapped_principal_is_refused() {
         1,
         &[("ozone.manager.delegation.token.renew-interval", "2s")],
     );
-    let (jvm, ofs) = (site.jvm(1, &mut site.java("none")), site.ofs("integrity"));
+    let (jvm, ofs) = (site.jvm(1, &mut site.java("none")), site.ofs("privacy"));
     let launcher = jvm.as_ugi(&site.login(&jvm, OWNER)).connect(&ofs);
     let (token, job) = wait_for(TIMEOUT, || {
         let token = launcher.object("getDelegationToken", json!([OWNER]));
