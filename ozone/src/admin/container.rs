@@ -108,10 +108,10 @@ pub(super) struct ListArgs {
     /// The first container id.
     #[arg(short, long, default_value_t = 0)]
     start: i64,
-    /// Maximum number of containers.
-    #[arg(short, long, default_value_t = 20)]
-    count: usize,
-    /// Lists all containers.
+    /// Maximum number of containers. Default: all
+    #[arg(short, long)]
+    count: Option<usize>,
+    /// Lists all containers, even with --count.
     #[arg(short, long)]
     all: bool,
     /// Only containers in this state.
@@ -179,7 +179,7 @@ fn to_json(container: &ContainerInfoProto) -> Value {
 
 async fn list(args: ListArgs, admin: &Admin) -> Result<()> {
     let (mut start, mut found) = (args.start, Vec::new());
-    let limit = if args.all { usize::MAX } else { args.count };
+    let limit = args.count.filter(|_| !args.all).unwrap_or(usize::MAX);
     let matches = |it: &&ContainerInfoProto| {
         args.replication.matches(Redundancy::of_container(it))
             && args

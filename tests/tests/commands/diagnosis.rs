@@ -136,7 +136,7 @@ fn open_keys_and_the_open_files_of_a_mount_are_listed_in_pages() {
         await_names("/vol/bucket/dir/", &["dir/a"]);
         let text = cluster.succeed(&lof);
         for part in [
-            "3 total open files. ",
+            "3 total open files. Showing 3 open files under",
             "\tNo\t\t/vol/bucket/key\n",
             "\tYes\t\t/vol/bucket/b\n",
         ] {

@@ -11,6 +11,7 @@ use ozone_client::namespace::{ROOT, dir_of};
 use ozone_client::objects::KeyName;
 use ozone_client::proto::{DirRef, InodeKind, InodeRow, Quota, Usage};
 use ozone_common::config::Config;
+use ozone_common::escape;
 use ozone_common::terminal;
 use serde_json::json;
 
@@ -34,9 +35,9 @@ pub(crate) enum NamespaceCommand {
         /// Omits the header
         #[arg(short, long)]
         no_header: bool,
-        /// Maximum number of entries
-        #[arg(short, long, default_value_t = 100)]
-        length: usize,
+        /// Maximum number of entries. Default: all
+        #[arg(short, long)]
+        length: Option<usize>,
     },
     /// Prints the quota of a volume, bucket or directory, and its usage
     Quota(Target),
@@ -123,7 +124,7 @@ pub(crate) async fn run(command: NamespaceCommand, config: &Config) -> Result<()
             length,
         } => {
             let totals = totals.await?;
-            let entries = largest_entries(client, path, file, length).await?;
+            let entries = largest_entries(client, path, file, length.unwrap_or(usize::MAX)).await?;
             let path = target.path.trim_end_matches('/');
             match target.json {
                 true => print_du_json(path, totals.usage, &entries).await,
@@ -150,7 +151,11 @@ async fn directory(client: &Client, path: KeyName<'_>) -> Result<DirRef> {
         (volume, bucket) => client.objects().bucket_dir(volume, bucket).await?,
     };
     for name in path.key.split('/').filter(|name| !name.is_empty()) {
-        dir = dir_of(&namespace.lookup(dir, name.as_bytes()).await?)?;
+        dir = dir_of(
+            &namespace
+                .lookup(dir, &escape::from_text(name.as_bytes()))
+                .await?,
+        )?;
     }
     Ok(dir)
 }
@@ -167,7 +172,7 @@ async fn for_each_entry(
         for entry in entries {
             after = entry.r#ref.unwrap_or_default().name.into();
             visit(
-                String::from_utf8_lossy(&after).into_owned(),
+                escape::to_text(&after).into_owned(),
                 entry.row.unwrap_or_default(),
             )
             .await?;

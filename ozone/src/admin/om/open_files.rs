@@ -18,9 +18,9 @@ pub(crate) struct ListOpenFiles {
     /// Only paths with this prefix. If it names a bucket, mounts first send the new files that they have buffered there
     #[arg(short, long, default_value = "/")]
     prefix: String,
-    /// Maximum number of entries; the OM returns up to 1000
-    #[arg(short, long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
-    length: u32,
+    /// Maximum number of entries. Default: all
+    #[arg(short, long, value_parser = clap::value_parser!(u32).range(1..))]
+    length: Option<u32>,
     /// The continuation token of the previous page
     #[arg(short, long)]
     start: Option<String>,
@@ -29,28 +29,48 @@ pub(crate) struct ListOpenFiles {
 impl ListOpenFiles {
     pub(super) async fn run(self, config: &Config) -> Result<()> {
         let client = self.om.connect(config).await?;
-        let request = Request::ListOpenFiles(ListOpenFilesRequest {
-            path: Some(cluster_path(&self.prefix, &client).await?),
-            count: Some(self.length),
-            token: self.start.clone(),
-        });
-        let call = client.call_om(request, |reply| match reply {
-            Reply::ListOpenFiles(page) => Some(page),
-            _ => None,
-        });
-        let page = call.await?;
+        let path = cluster_path(&self.prefix, &client).await?;
+        let mut left = self.length.unwrap_or(u32::MAX);
+        let mut all = ListOpenFilesResponse {
+            continuation_token: self.start.clone(),
+            ..Default::default()
+        };
+        loop {
+            let request = Request::ListOpenFiles(ListOpenFilesRequest {
+                path: Some(path.clone()),
+                count: Some(left),
+                token: all.continuation_token.take(),
+            });
+            let call = client.call_om(request, |reply| match reply {
+                Reply::ListOpenFiles(page) => Some(page),
+                _ => None,
+            });
+            let mut page = call.await?;
+            left = left.saturating_sub(u32::try_from(page.key_info.len()).unwrap_or(u32::MAX));
+            all.key_info.append(&mut page.key_info);
+            all.client_id.append(&mut page.client_id);
+            all = ListOpenFilesResponse {
+                key_info: all.key_info,
+                client_id: all.client_id,
+                ..page
+            };
+            if left == 0 || all.continuation_token.is_none() {
+                break;
+            }
+        }
         self.om
             .service
-            .report(to_json(&page), &self.to_text(&page))
+            .report(to_json(&all), &self.to_text(&all))
             .await
     }
 
     fn to_text(&self, page: &ListOpenFilesResponse) -> String {
+        let limit = self.length.map(|it| format!(" (limit {it})"));
         let mut lines = vec![format!(
-            "{} total open files. Showing {} open files (limit {}) under path prefix:\n  {}",
+            "{} total open files. Showing {} open files{} under path prefix:\n  {}",
             page.total_open_key_count(),
             page.key_info.len(),
-            self.length,
+            limit.unwrap_or_default(),
             self.prefix
         )];
         lines.extend(
@@ -85,11 +105,11 @@ impl ListOpenFiles {
     }
 
     fn next_command(&self, token: &str) -> String {
-        let length = self.length.to_string();
+        let length = self.length.map(|it| it.to_string());
         let options = [
             ("service-id", self.om.service.service_id.as_deref()),
             ("service-host", self.om.service_host.as_deref()),
-            ("length", Some(length.as_str())),
+            ("length", length.as_deref()),
             ("prefix", Some(self.prefix.as_str())),
             ("start", Some(token)),
         ];
