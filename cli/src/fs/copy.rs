@@ -3,7 +3,9 @@
 //! A file appears in the cluster atomically once it is complete. No temporary name is needed, so Hadoop's `-d` (direct
 //! write) has no effect.
 
+use ozone_client::model::CopyLimit;
 use ozone_client::ofs::Times;
+use ozone_client::proto::SourceMode;
 
 use super::error::{BackendError, FsError, Result};
 use super::filesystem::Source;
@@ -64,7 +66,8 @@ async fn from_local(run: &mut Run<'_>, words: Vec<String>, moving: bool) -> Resu
         && !moving
     {
         let target = copy.target_of("-");
-        return copy.write(Box::pin(tokio::io::stdin()), &target).await;
+        let source: Source = Box::pin(tokio::io::stdin());
+        return copy.write((source, None), &target).await;
     }
     let mut items = Vec::new();
     for text in &args.arguments {
@@ -285,14 +288,17 @@ impl Copy {
         let origin = (&*from.system, from.path.as_str());
         let shared = target.system.share(&target.path, origin, self.overwrite);
         if !shared.await.map_err(|error| write_error(error, target))? {
-            self.write(source, target).await?;
+            let source_mode = from.status()?.row().map(SourceMode::of);
+            self.write((source, source_mode), target).await?;
         }
         self.finish(from, target, root).await
     }
 
-    async fn write(&self, source: Source, target: &Item) -> Result<()> {
+    async fn write(&self, source: (Source, Option<SourceMode>), target: &Item) -> Result<()> {
         let system = &target.system;
-        let written = system.write(&target.path, source, self.overwrite).await;
+        let written = system
+            .write_copy(&target.path, source, self.overwrite)
+            .await;
         written.map_err(|error| write_error(error, target))
     }
 

@@ -9,6 +9,7 @@ use ozone_client::FileReader;
 use ozone_client::ofs::{
     ContentSummary, FileStatus, Listing, NewFile, Ofs, OfsError, OfsPath, Times,
 };
+use ozone_client::proto::SourceMode;
 use tokio::io::AsyncRead;
 use tokio_util::io::StreamReader;
 
@@ -132,11 +133,22 @@ impl FileSystem {
 
     /// Atomically creates a file with the content of `source`.
     pub(super) async fn write(&self, path: &str, source: Source, overwrite: bool) -> Outcome<()> {
+        self.write_copy(path, (source, None), overwrite).await
+    }
+
+    /// Like [`write`](Self::write). In a cluster, the file admits no more users than the `source_mode` of its original.
+    pub(super) async fn write_copy(
+        &self,
+        path: &str,
+        (source, source_mode): (Source, Option<SourceMode>),
+        overwrite: bool,
+    ) -> Outcome<()> {
         match self {
             Self::Cluster(cluster) => {
                 let new = NewFile {
                     overwrite,
                     replication: None,
+                    source_mode,
                 };
                 cluster
                     .ofs
@@ -164,6 +176,7 @@ impl FileSystem {
         let new = NewFile {
             overwrite,
             replication: None,
+            source_mode: None,
         };
         let (from, to) = (source.path(from)?, target.path(path)?);
         Ok(target.ofs.share(&from, &to, new).await?)

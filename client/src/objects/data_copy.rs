@@ -2,9 +2,10 @@
 
 use std::ops::Range;
 
-use ozone_model::Redundancy;
+use ozone_model::{CopyLimit, Redundancy};
 use ozone_proto::bucket::GDPR_FLAG;
 use ozone_proto::hdds::KeyValue;
+use ozone_proto::namespace::SourceMode;
 use ozone_proto::om::{CopiedKey, CopyKeyResponse, KeyInfo};
 use ozone_proto::version;
 
@@ -29,6 +30,7 @@ impl Objects {
         let (source, upload) = self.transfer(from, None, to, replication).await?;
         let etag = source.etag().to_owned();
         key.copy_of = namesake(from.name.key, &source, to);
+        key.source_mode = source_mode(&source);
         key.etag = Some(etag.clone());
         key.checksum = key.checksum.or_else(|| source.checksum().cloned());
         key.parts = source.parts().to_vec();
@@ -55,6 +57,7 @@ impl Objects {
             .await?;
         let part = S3Key {
             copy_of: namesake(from.name.key, &source, to),
+            source_mode: source_mode(&source),
             ..digests.clone()
         };
         upload.put_part(id, number, &part).await?;
@@ -99,6 +102,11 @@ pub(super) fn namesake(from: &str, source: &KeyInfo, to: KeyName<'_>) -> Option<
     );
     (is_current && version::split(from).0 == to.key)
         .then(|| Box::new(CopiedKey { bucket_id, etag }))
+}
+
+/// Returns the permissions that limit those of the copies of `source`.
+pub(super) fn source_mode(source: &KeyInfo) -> Option<SourceMode> {
+    source.inode.as_ref()?.row.as_ref().map(SourceMode::of)
 }
 
 fn pair(pair: KeyValue) -> (String, String) {

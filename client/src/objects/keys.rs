@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ozone_model::Redundancy;
 use ozone_proto::hdds::KeyValue;
-use ozone_proto::namespace::Extent;
+use ozone_proto::namespace::{Extent, SourceMode};
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{
@@ -37,6 +37,8 @@ pub struct NewKey {
     pub replication: Option<Redundancy>,
     /// Permission bits, or `None` for the server's default.
     pub mode: Option<u32>,
+    /// Set if the content is a copy. The key then admits no more users than that source.
+    pub source_mode: Option<SourceMode>,
     /// User-defined metadata.
     pub metadata: Vec<KeyValue>,
     /// Whether the OM refuses the commit with `KeyAlreadyExists` if the name is taken by then.
@@ -105,6 +107,7 @@ impl Objects {
         let new = NewKey {
             metadata: original.metadata.clone(),
             tags: original.tags.clone(),
+            source_mode: super::data_copy::source_mode(original),
             ..new
         };
         let objects = self.encrypting_like(original.encryption());
@@ -129,6 +132,7 @@ impl Objects {
                 .or(new.if_generation),
             expected_object_id: new.if_object,
             copy_of: original.and_then(|it| super::data_copy::namesake(&it.key_name, it, name)),
+            source_mode: new.source_mode,
             tags: new.tags.clone(),
             ..name.args_with(new.replication)
         };

@@ -2,7 +2,7 @@
 //! order. A small key is written or read with one call.
 
 use ozone_proto::hdds::KeyValue;
-use ozone_proto::namespace::{AclEntry, ObjectChecksum, PartRun};
+use ozone_proto::namespace::{AclEntry, ObjectChecksum, PartRun, SourceMode};
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{
@@ -49,6 +49,8 @@ pub struct S3Key {
     pub if_match: Option<String>,
     /// Set if the content is that of a key with the same name. The OM then refuses to lose the writes of a mount.
     pub copy_of: Option<Box<CopiedKey>>,
+    /// Set if the content is a copy. The key then admits no more users than that source, except by `acls`.
+    pub source_mode: Option<SourceMode>,
 }
 
 /// Selects one page of an S3 listing.
@@ -113,6 +115,7 @@ impl S3Key {
             expected_data_generation: self.if_absent.then_some(GENERATION_ABSENT),
             expected_e_tag: self.if_match.clone(),
             copy_of: self.copy_of.clone(),
+            source_mode: self.source_mode,
             ..args
         }
     }

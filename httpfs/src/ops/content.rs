@@ -70,6 +70,7 @@ pub(super) async fn create(mut call: Call) -> Result<Reply> {
     let new = NewFile {
         overwrite: overwrite || call.query.flag("overwrite", false)?,
         replication: None,
+        source_mode: None,
     };
     let (mode, make_parents) = (
         call.query.new_mode()?,

@@ -4,6 +4,7 @@
 //! The rules about a message of [`ozone_proto`] are the methods of a trait.
 
 pub mod acl;
+mod copy_limit;
 pub mod events;
 pub mod grants;
 pub mod hadoop;
@@ -18,6 +19,7 @@ mod redundancy;
 pub mod sign_outs;
 
 pub use acl::PosixAcl;
+pub use copy_limit::CopyLimit;
 pub use key_kind::KeyKind;
 pub use lock::LockRules;
 pub use native_acl::{CopiedBits, NativeAcl};

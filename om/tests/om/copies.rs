@@ -72,6 +72,24 @@ fn next_page(it: &mut Fixture, last: &CopyKeyPageResponse) -> Result<CopyKeyPage
 }
 
 #[test]
+fn a_copy_is_as_private_as_its_source_once_the_upgrade_is_finalized() {
+    for (layout, mode) in [(Some(18), 0o644), (None, 0o600)] {
+        let dir = tempfile::tempdir().unwrap();
+        let it = &mut fixture(dir.path());
+        let request = SetAttrRequest {
+            r#ref: fragmented(it, "source", 1).r#ref,
+            mode: Some(0o600),
+            ..Default::default()
+        };
+        assert!(it.om.call(Body::SetAttr(request)).success());
+        it.om.layout = layout;
+        next_page(it, &CopyKeyPageResponse::default()).unwrap();
+        let copy = namespace::child(&*it.om.state.store().unwrap(), &it.dir, b"copy");
+        assert_eq!(copy.unwrap().unwrap().row.mode, mode);
+    }
+}
+
+#[test]
 fn a_range_ends_after_one_page_of_either_file() {
     let dir = tempfile::tempdir().unwrap();
     let it = &mut fixture(dir.path());

@@ -75,6 +75,7 @@ impl Gateway {
             if_absent,
             if_match,
             copy_of: None,
+            source_mode: None,
         };
         let put = upload.put(key).await.map_err(to_s3_error)?;
         received.etag = put.etag.unwrap_or(received.etag);

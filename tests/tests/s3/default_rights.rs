@@ -57,6 +57,58 @@ fn a_file_of_the_mount_keeps_its_mode_in_s3() {
 }
 
 #[test]
+fn copies_and_restored_versions_are_as_private_as_their_sources() {
+    let cluster = Cluster::shared();
+    let (name, s3) = (cluster.unique("copies"), S3::of(&cluster, "root"));
+    cluster.sh(&format!(
+        "bucket create --layout obs --versioning s3v/{name}"
+    ));
+    let (dir, at) = (cluster.mountpoint().join("s3v").join(&name), |key: &str| {
+        format!("/{name}/{key}")
+    });
+    let secret = at("secret");
+    let put = s3.call_with_headers(("PUT", &secret, &[]), &[("x-amz-acl", "private")], b"pay");
+    for key in ["plain", "replaced"] {
+        assert_eq!(s3.call("PUT", &at(key), b"menu").status, 200);
+    }
+    let copy = |key: &str, query: &[(&str, &str)], more: &[(&str, &str)]| {
+        let headers = [&[("x-amz-copy-source", &secret[..])], more].concat();
+        let reply = s3.call_with_headers(("PUT", &at(key), query), &headers, b"");
+        assert_eq!(reply.status, 200, "{}", reply.text);
+        reply
+    };
+    copy("copied", &[], &[]);
+    copy("replaced", &[], &[]);
+    copy("published", &[], &[("x-amz-acl", "public-read")]);
+    let begun = s3.call_with_query("POST", (&at("parts"), &[("uploads", "")]), b"");
+    let upload = ("uploadId", begun.element("UploadId"));
+    let part = copy("parts", &[("partNumber", "1"), upload], &[]);
+    let parts = format!(
+        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part></CompleteMultipartUpload>",
+        part.element("ETag")
+    );
+    let done = s3.call_with_query("POST", (&at("parts"), &[upload]), parts.as_bytes());
+    assert_eq!(done.status, 200, "{}", done.text);
+    cluster.sh(&format!("key cp s3v/{name} secret shell"));
+    cluster.sh(&format!(
+        "key cp -t RATIS -r ONE s3v/{name} secret rewritten"
+    ));
+    cluster.sh(&format!("key cp s3v/{name} plain ordinary"));
+    assert_eq!(s3.call("DELETE", &secret, b"").status, 204);
+    let version = put.header("x-amz-version-id").unwrap();
+    cluster.sh(&format!(
+        "key restore --version-id {version} s3v/{name}/secret"
+    ));
+
+    let modes = |names: &str| run(&dir, "sh", &["-c", &format!("stat -c %a {names} | xargs")]);
+    assert_eq!(
+        modes("copied replaced parts shell rewritten secret").trim(),
+        "600 600 600 600 600 600"
+    );
+    assert_eq!(modes("ordinary published").trim(), "640 644");
+}
+
+#[test]
 fn a_new_bucket_inherits_the_default_acl_of_its_volume() {
     let cluster = Cluster::start(ClusterOptions::single_replica());
     cluster.sh("volume create s3v");

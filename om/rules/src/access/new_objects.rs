@@ -2,7 +2,7 @@
 
 use ozone_model::acl;
 use ozone_model::native_acl::AclEdit;
-use ozone_model::{CopiedBits, NativeAcl, PosixAcl};
+use ozone_model::{CopiedBits, CopyLimit, NativeAcl, PosixAcl};
 use ozone_proto::namespace::{
     AclEntry, AclType, BucketRow, CreateRequest, DirRef, InodeRow, RequestFacts,
 };
@@ -156,6 +156,15 @@ pub fn settle_owner(
         give_to_bucket_owner(row, &bucket);
     }
     Ok(())
+}
+
+/// Keeps a key that is being published from admitting more users than the source of its content, if it is a copy.
+pub fn narrow_copy(apply: &Apply<'_>, row: &mut InodeRow, args: &KeyArgs) {
+    if let Some(source) = args.source_mode
+        && apply.command.layout.has(Feature::NarrowCopies)
+    {
+        source.narrow(row, apply.command.caller.gid);
+    }
 }
 
 /// Adds the tags and the lock of a request to its facts.

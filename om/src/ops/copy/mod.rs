@@ -4,7 +4,7 @@
 //! No such range has been freed.
 
 mod concat;
-mod key;
+pub(crate) mod key;
 mod key_page;
 pub(crate) mod page;
 mod patch;

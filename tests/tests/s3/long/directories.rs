@@ -79,6 +79,8 @@ fn uploads_get_the_group_and_the_default_acl_that_files_of_the_mount_get() {
         for path in ["/bucket/outside", "/flat/key"] {
             assert_eq!(s3.call("PUT", path, b"x").status, 200);
         }
+        // A copy gets no more permissions than its source has.
+        script(&cluster, "chmod 660 outside");
         let source = [("x-amz-copy-source", "bucket/outside")];
         assert_eq!(
             s3.call_with_headers(("PUT", "/bucket/team/copy", &[]), &source, b"")
