@@ -31,6 +31,8 @@ pub const SHORT_INTERVALS: &[(&str, &str)] = &[
     ("ozone.scm.dead.node.interval", "10s"),
     ("ozone.scm.heartbeat.thread.interval", "500ms"),
 ];
+/// Many tests wait for the space or the rows of deleted files to go, so their buckets keep none unless they ask for it.
+pub const NO_UNDELETE: (&str, &str) = ("fs.undelete.default.retention", "0");
 
 /// Writes a site file.
 pub fn write(file: &Path, site: &BTreeMap<String, String>) {
@@ -54,6 +56,7 @@ pub(crate) fn site_properties(
         ("ozone.metadata.dirs", metadata.as_str()),
         ("ozone.server.default.replication", options.replication),
         ("hdds.scm.safemode.min.datanode", &datanodes),
+        NO_UNDELETE,
     ];
     let pairs = SHORT_INTERVALS
         .iter()

@@ -28,6 +28,8 @@ pub struct NewBucket {
     pub owner: Option<String>,
     /// The whole ACL besides the owner, instead of the default one.
     pub acls: Option<Vec<AclEntry>>,
+    /// Whether the DEFAULT entries of the volume, if it has any, take the place of an empty `acls`.
+    pub prefers_default_acl: bool,
     /// Its first settings, which are applied in this order.
     pub settings: Vec<BucketSetting>,
 }
@@ -52,6 +54,7 @@ impl Objects {
             owner: Some(owner),
             settings: new.settings,
             exact_acl: new.acls.is_some().then_some(true),
+            prefers_default_acl: new.prefers_default_acl.then_some(true),
             acls: new.acls.into_iter().flatten().map(Into::into).collect(),
             default_replication_config: new.replication.map(Into::into),
             ..Default::default()

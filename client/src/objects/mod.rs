@@ -51,7 +51,7 @@ pub use quotas::QuotaChange;
 pub use rights::{AclTarget, bucket_owner_grants, canned_acl};
 pub use s3::{ListRequest, ListedPage, S3Key};
 pub use snapshots::{BucketName, DiffPage, NewSnapshot, SnapshotPair};
-pub use undelete::{DeletedFilter, UndeleteChoice};
+pub use undelete::{DeletedFilter, DeletedListing, UndeleteChoice};
 pub use upload::Upload;
 pub use users::certificates_by_user;
 pub use versions::VersionsRequest;

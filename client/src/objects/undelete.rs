@@ -8,7 +8,7 @@ use ozone_common::waiting::Wait;
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::undelete::{
-    DeletedEntry, DeletedName, ListDeletedRequest, ListDeletedResponse, Progress,
+    DeletedEntry, DeletedName, ListDeletedRequest, ListDeletedResponse, MissingNames, Progress,
     PurgeDeletedRequest, SkippedName, UndeleteRequest,
 };
 
@@ -32,6 +32,15 @@ pub struct DeletedFilter {
     /// This entry of the path itself. For a directory of a filesystem bucket, also the entries below it since the previous
     /// deletion of that path. A marker may go before or after its keys, so its time says nothing about them.
     pub id: Option<u64>,
+}
+
+/// The kept entries at or below a path.
+#[derive(Debug, Default)]
+pub struct DeletedListing {
+    /// By path, and the newest of each path first.
+    pub entries: Vec<DeletedEntry>,
+    /// The deleted names below the path that are no longer kept.
+    pub missing: Vec<MissingNames>,
 }
 
 /// The entries that an undelete brings back.
@@ -87,6 +96,47 @@ impl DeletedFilter {
             older: all - entries.len(),
             entries,
         }
+    }
+
+    /// Describes the `missing` names that belong to the same deletion as the `chosen` entries at and below `path`.
+    pub fn lacking(
+        self,
+        path: &str,
+        chosen: &[DeletedEntry],
+        missing: &[MissingNames],
+    ) -> Vec<SkippedName> {
+        let is_tree =
+            |it: &DeletedEntry| it.is_directory || it.path.ends_with(b"/") || !is_at(it, path);
+        let earliest_ms = chosen.iter().map(|it| it.deleted_ms).min();
+        let Some(earliest_ms) = earliest_ms.filter(|_| chosen.iter().any(is_tree)) else {
+            return Vec::new();
+        };
+        let start_ms = self
+            .since_ms
+            .unwrap_or(earliest_ms.saturating_sub(PAUSE_MS));
+        let (unnamed, named): (Vec<_>, Vec<_>) = missing
+            .iter()
+            .filter(|it| it.deleted_ms >= start_ms)
+            .partition(|it| it.first.is_empty());
+        let describe = |it: &MissingNames| SkippedName {
+            path: it.first.clone(),
+            reason: match it.count {
+                1 => "it is no longer kept".to_owned(),
+                count => format!(
+                    "up to {count} names from this one to {} are no longer kept",
+                    String::from_utf8_lossy(&it.last)
+                ),
+            },
+        };
+        let count = unnamed
+            .iter()
+            .map(|it| it.count)
+            .reduce(u64::saturating_add);
+        let rest = count.map(|count| SkippedName {
+            path: path.to_owned().into(),
+            reason: format!("up to {count} of the names below it are no longer kept"),
+        });
+        named.into_iter().map(describe).chain(rest).collect()
     }
 }
 
@@ -180,14 +230,17 @@ impl Objects {
     }
 
     /// Returns all pages of [`list_deleted`](Self::list_deleted), or the first ones that have over `limit` entries.
-    pub async fn all_deleted(&self, name: KeyName<'_>, limit: usize) -> Result<Vec<DeletedEntry>> {
+    pub async fn all_deleted(&self, name: KeyName<'_>, limit: usize) -> Result<DeletedListing> {
         let _wait = Wait::begin(|| "the list of the deleted files");
-        let (mut entries, mut after) = (Vec::new(), Bytes::new());
+        let (mut all, mut after) = (DeletedListing::default(), Bytes::new());
         loop {
             let page = self.list_deleted(name, "", after).await?;
-            entries.extend(page.entries);
-            if page.next.is_empty() || entries.len() > limit {
-                return Ok(entries);
+            if !page.entries.is_empty() {
+                all.missing = page.missing;
+            }
+            all.entries.extend(page.entries);
+            if page.next.is_empty() || all.entries.len() > limit {
+                return Ok(all);
             }
             after = page.next;
         }
@@ -470,6 +523,30 @@ mod tests {
         let (id, since_ms) = (Some(20), None);
         DeletedFilter { since_ms, id }.apply("w", &mut entries);
         assert_eq!(Vec::from_iter(entries.iter().map(|it| it.id)), [20]);
+    }
+
+    #[test]
+    fn a_tree_lacks_only_the_missing_names_of_its_own_deletion() {
+        let lost = |path: &'static str, count, seconds: i64| MissingNames {
+            first: path.into(),
+            last: path.into(),
+            count,
+            deleted_ms: seconds * 1000,
+        };
+        let missing = [
+            lost("t/new", 1, 950),
+            lost("t/old", 1, 900),
+            lost("", 2, 990),
+            lost("", 3, 990),
+        ];
+        let lacking = |since_ms, flags| {
+            let filter = DeletedFilter { since_ms, id: None };
+            let found = filter.lacking("t", &listing(&[("t", 1000, flags)]), &missing);
+            Vec::from_iter(found.into_iter().map(|it| it.path))
+        };
+        assert_eq!(lacking(None, "d"), ["t/new", "t"]);
+        assert_eq!(lacking(Some(0), "d"), ["t/new", "t/old", "t"]);
+        assert!(lacking(None, "").is_empty());
     }
 
     #[test]

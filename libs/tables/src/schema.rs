@@ -11,9 +11,9 @@ use ozone_proto::namespace::{
     AssignmentRow, BackfillRow, BlockRefRow, BlockRow, BucketLocksRow, BucketRow, BucketRules,
     ClockRow, ConversionRow, DelegationToken, DeletedRow, DraftRow, ExtentSegment, FileLocksRow,
     FragmentedRow, FreedBlockRow, GarbageTotals, HeldRow, InodeRef, InodeRow, JournalBlock,
-    JournalRow, KeptDraftRow, KeptFileRow, KeptUsageRow, LoanRow, LocationRow, MoveRecords,
-    MultipartRow, OpenBlockRow, OpenKeyRow, OrphanRow, OwnerUsage, PackQueueRow, PartRow,
-    PrefixRow, RelocationRow, RetryCacheClientRow, RetryCacheRow, S3SecretRow, SessionRow,
+    JournalRow, KeptDraftRow, KeptFileRow, KeptLossRow, KeptUsageRow, LoanRow, LocationRow,
+    MoveRecords, MultipartRow, OpenBlockRow, OpenKeyRow, OrphanRow, OwnerUsage, PackQueueRow,
+    PartRow, PrefixRow, RelocationRow, RetryCacheClientRow, RetryCacheRow, S3SecretRow, SessionRow,
     SnapshotRow, TrimRow, UnconvertedRow, Usage, UserRow, VolumeRow, WriteLeaseRow, WrittenRow,
 };
 use ozone_proto::restore::{Departure, RestoreJob};
@@ -193,6 +193,8 @@ pub const KEPT_AGE: Table<KeptAgeKey, KeptFileKey> = Table::queue(PACKING_QUEUE.
 pub const KEPT_INODE: Table<KeptInodeKey, KeptFileKey> = Table::queue(PACKING_QUEUE.name());
 /// Their number, and the space of their files.
 pub const KEPT_USAGE: Table<KeptUsageKey, KeptUsageRow> = Table::new(META.name);
+/// The names that have expired or were purged early, while others of their deletion may still be kept.
+pub const KEPT_LOSS: Table<KeptLossKey, KeptLossRow> = Table::new(META.name);
 /// The state of conversion in each bucket.
 pub const CONVERSION: Table<ConversionKey, ConversionRow> = Table::new(META.name);
 

@@ -27,6 +27,8 @@ pub(crate) struct SpacePressure {
     is_compaction_off: AtomicBool,
     /// The space of all kept files, with their copies.
     kept: AtomicU64,
+    /// The part of `kept` that the datanodes would free, when it was last measured, and `kept` at that time.
+    freeable: Mutex<(u64, u64)>,
     /// The most bytes of disks that a writer has asked for since kept files last gave way, or 0.
     claimed: AtomicU64,
     /// `kept` before they last gave way, and the monotonic time until which the datanodes may not have reported that.
@@ -111,7 +113,18 @@ impl SpacePressure {
         self.kept.store(space, Ordering::Relaxed);
     }
 
-    /// Returns the space that kept files would give up.
+    /// Records that the end of kept files with the space `kept` would free `space`.
+    pub(crate) fn set_freeable(&self, space: u64, kept: u64) {
+        *self.freeable.lock() = (space, kept);
+    }
+
+    /// Returns the space that the end of all kept files frees at least. It lacks the files deleted since the last measurement.
+    pub(crate) fn freeable(&self) -> u64 {
+        let (space, kept) = *self.freeable.lock();
+        space.saturating_sub(kept.saturating_sub(self.kept()))
+    }
+
+    /// Returns the space that the end of all kept files frees at most. A writer at a full disk waits for that much.
     pub(crate) fn kept(&self) -> u64 {
         self.kept.load(Ordering::Relaxed)
     }

@@ -28,6 +28,7 @@ use ozone_common::rng::Rng;
 use ozone_model::Redundancy;
 use ozone_proto::epoch::Position;
 use ozone_proto::om::BucketLayoutProto;
+use ozone_proto::settings::Undelete;
 use ozone_proto::virtual_block::MapPage;
 use ozone_raft::Group;
 use ozone_rpc::channel::Channels;
@@ -58,6 +59,8 @@ pub struct Replica {
     pub default_replication: Redundancy,
     /// Used if CreateBucket names no layout.
     pub(crate) default_bucket_layout: BucketLayoutProto,
+    /// For how long a new bucket keeps deleted files.
+    pub(crate) default_undelete: Option<Undelete>,
     pub snapshots: snapshots::Settings,
     /// The maps of recently opened virtual blocks that are too large for their tokens. They outlast a change of the file.
     pub(crate) opened_maps: Cache<BlockId, Arc<MapPage>>,

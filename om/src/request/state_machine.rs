@@ -16,6 +16,7 @@ use ozone_proto::namespace::{Change, SnapshotRow};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
+use ozone_proto::settings::Undelete;
 use ozone_raft::{ApplyBatch, Command, Pinned, StateMachine, StateMachineError, TableChecksum};
 use ozone_tables::{IdentitiesKey, PositionKey};
 use prost::Message;
@@ -240,6 +241,7 @@ fn command_context(request: &OmRequest, index: u64) -> CommandContext {
         time_ns: decided.time_ns(),
         uptime_ms: decided.uptime_ms(),
         default_replication: decided.replication,
+        default_undelete: (decided.undelete_ms).map(|retention_ms| Undelete { retention_ms }),
         scanned_rows: 0.into(),
         items_read: 0.into(),
         copied_bytes: 0.into(),

@@ -66,7 +66,8 @@ use crate::server::monitor::MonitorService;
 use crate::server::security::{enrol, enrolment};
 pub use crate::server::settings::check;
 use crate::server::settings::{
-    default_bucket_layout, default_replication, namespace_cache, number, snapshot_settings,
+    default_bucket_layout, default_replication, default_undelete, namespace_cache, number,
+    snapshot_settings,
 };
 use crate::server::tenures::Tenures;
 use crate::server::transport::grpc::PeerService;
@@ -498,6 +499,7 @@ fn replica(
             .map_err(start)?,
         default_replication: default_replication(&options.config)?,
         default_bucket_layout: default_bucket_layout(&options.config)?,
+        default_undelete: default_undelete(&options.config)?,
         snapshots: snapshot_settings(&options.config)?,
         opened_maps: Cache::new(OPENED_MAP_BYTES),
         diffs: Jobs::new(reports),

@@ -6,12 +6,14 @@ use ozone_common::trash;
 use ozone_kv::Machine;
 use ozone_model::Redundancy;
 use ozone_proto::om::BucketLayoutProto;
+use ozone_proto::settings::Undelete;
 
 use crate::error::{OmError, Result};
 use crate::replica::keyring::Keyring;
 use crate::replica::token_periods::Periods;
 use crate::server::transport::hadoop::Methods;
 use crate::server::{group, start};
+use crate::state::namespace::kept_files::RETENTION_MS;
 use crate::state::snapshots;
 use crate::store::storage_dirs::StorageDirs;
 
@@ -31,6 +33,7 @@ pub fn check(config: &Config) -> Result<()> {
     Periods::from_config(config).map_err(start)?;
     default_replication(config)?;
     default_bucket_layout(config)?;
+    default_undelete(config)?;
     namespace_cache(config)?;
     snapshot_settings(config)?;
     if let Some(keep) = trash::retention(config).map_err(start)? {
@@ -57,6 +60,20 @@ pub(crate) fn default_bucket_layout(config: &Config) -> Result<BucketLayoutProto
     let text = config.get_str(key).map_err(start)?;
     BucketLayoutProto::from_str_name(text.trim())
         .ok_or_else(|| start(config.bad(key, text, "FILE_SYSTEM_OPTIMIZED or OBJECT_STORE")))
+}
+
+/// Returns for how long a new bucket keeps deleted files.
+pub(crate) fn default_undelete(config: &Config) -> Result<Option<Undelete>> {
+    let key = "fs.undelete.default.retention";
+    let time = config.get_duration(key).map_err(start)?;
+    match u64::try_from(time.as_millis()).unwrap_or(u64::MAX) {
+        0 => Ok(None),
+        retention_ms if RETENTION_MS.contains(&retention_ms) => Ok(Some(Undelete { retention_ms })),
+        _ => {
+            let text = config.get_str(key).map_err(start)?;
+            Err(start(config.bad(key, text, "0, or a time from 1s to 366d")))
+        }
+    }
 }
 
 /// Reads an integer setting, and fails if it does not fit into `T`.

@@ -7,7 +7,7 @@ use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
 use ozone_macros::boxed_async;
 use ozone_proto::ids::VolumeId;
-use ozone_proto::namespace::{Amount, DropKeptFiles, PurgeRequest, Shortage};
+use ozone_proto::namespace::{Amount, DropKeptFiles, OrphanRow, PurgeRequest, Shortage};
 use ozone_proto::om::om_request::Body;
 use ozone_tables::FileId;
 use tokio_util::sync::CancellationToken;
@@ -18,6 +18,7 @@ use crate::request::runner::Runner;
 use crate::state::content::block_usage;
 use crate::state::message::internal_request;
 use crate::state::namespace;
+use crate::state::namespace::kept_files::space::{Census, Tally};
 use crate::state::namespace::kept_files::surplus;
 use crate::tables;
 
@@ -25,6 +26,8 @@ use crate::tables;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A pause is this many times as long as the search before it, which reads a few rows for each bucket with kept files.
 const REST: u32 = 50;
+/// A page of the census is followed by a pause that is this many times as long.
+const CENSUS_REST: u32 = 20;
 /// The longest pause of the search, which finds nothing new without a command or an expiry.
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// The datanodes take about this long to free the space of one step, and to report it.
@@ -48,6 +51,11 @@ pub(crate) struct KeptFileCleanup {
     /// The buckets with kept files, and the sum of those.
     buckets: Vec<FileId>,
     total: Amount,
+    /// The running measurement of the space that kept files would free, with `total.space` at its start.
+    census: Option<(Census, u64)>,
+    /// `searched` at the start of the last census, and the monotonic time before which no page of one begins.
+    counted: u64,
+    census_due: Duration,
 }
 
 #[boxed_async]
@@ -76,6 +84,9 @@ impl Worker for KeptFileCleanup {
                 self.make_room(claimed, gate).await?;
             }
         }
+        if began >= self.census_due && (self.census.is_some() || self.counted != self.searched) {
+            self.measure_space().await?;
+        }
         Ok(match has_worked {
             true => Next::Now,
             false => Next::Tick(INTERVAL),
@@ -94,6 +105,9 @@ impl KeptFileCleanup {
             rest_end: Duration::ZERO,
             buckets: Vec::new(),
             total: Amount::default(),
+            census: None,
+            counted: 0,
+            census_due: Duration::ZERO,
         }
     }
 
@@ -154,11 +168,34 @@ impl KeptFileCleanup {
         Ok(page)
     }
 
+    /// Measures one page of the space that kept files would free, for `df`.
+    async fn measure_space(&mut self) -> Result<()> {
+        let leader = &self.runner.leader;
+        let began = leader.now();
+        if self.census.is_none() {
+            self.counted = self.searched;
+        }
+        let new = || (Census::default(), self.total.space);
+        let (mut census, kept) = self.census.take().unwrap_or_else(new);
+        if self.total.space == 0 {
+            leader.space_pressure.set_freeable(0, 0);
+            return Ok(());
+        }
+        let page = leader.read(move |store| Ok((census.advance(&store.view())?, census)));
+        match page.await? {
+            (Some(space), _) => leader.space_pressure.set_freeable(space, kept),
+            (None, census) => self.census = Some((census, kept)),
+        }
+        self.census_due = began + (leader.now().saturating_sub(began) * CENSUS_REST).min(MAX_PAUSE);
+        Ok(())
+    }
+
     /// Removes the oldest entries of the cluster if its disks are nearly full, or if a writer has `claimed` bytes of them.
     async fn make_room(&mut self, claimed: u64, gate: &CancellationToken) -> Result<()> {
         let leader = &self.runner.leader;
         let mut excess = Amount::default();
-        if leader.group.is_out_of_space() {
+        // The entries must go before the OM begins to refuse writes.
+        if leader.group.is_short_of_space() {
             excess.names = self.total.names.div_ceil(ENTRY_SHARE);
         }
         self.step_due = leader.now() + STEP_INTERVAL;
@@ -176,11 +213,18 @@ impl KeptFileCleanup {
                 leader.space_pressure.give_way(leader.now());
             }
         }
+        // A step goes on past the files that free nothing, because a writer may be waiting for it.
+        let mut tally = Tally::default();
         while excess != Amount::default() && !gate.is_cancelled() {
             let scopes = self.buckets.clone();
-            let found = leader
-                .read(move |rows| surplus::oldest(&rows.view(), &scopes, excess, Shortage::Space));
-            let (page, freed) = found.await?;
+            let found = leader.read(move |store| {
+                let rows = &store.view();
+                let space_of = |orphan: &OrphanRow| tally.add(rows, orphan);
+                let found = surplus::oldest(rows, &scopes, excess, Shortage::Space, space_of)?;
+                Ok((found, tally))
+            });
+            let ((page, freed), advanced) = found.await?;
+            tally = advanced;
             if page.keys.is_empty() {
                 break;
             }

@@ -4,7 +4,8 @@ use ozone_kv::Keys;
 use ozone_model::{ContentUsage, Redundancy};
 use ozone_om::state::content::etag;
 use ozone_om::state::namespace;
-use ozone_om::state::namespace::kept_files::{self, MAX_PER_PATH, surplus};
+use ozone_om::state::namespace::kept_files::space::{Census, Tally};
+use ozone_om::state::namespace::kept_files::{self, MAX_PER_PATH, losses, surplus};
 use ozone_om::state::usage::kept;
 use ozone_om::tables;
 use ozone_proto::bucket::gdpr_flag;
@@ -14,8 +15,8 @@ use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{
-    BucketInfo, CopiedKey, CreateBucketRequest, DeleteBucketRequest, DeleteKeyRequest, KeyArgs,
-    PutKeyRequest, SetUserRequest, Status,
+    BucketInfo, CopiedKey, CopyKeyRequest, CreateBucketRequest, DeleteBucketRequest,
+    DeleteKeyRequest, KeyArgs, PutKeyRequest, SetUserRequest, Status,
 };
 use ozone_proto::settings::{SetBucketSettingRequest, SettingKind, Undelete};
 use ozone_tables::{FileId, KeptFileKey};
@@ -219,9 +220,34 @@ impl Rig {
     }
 
     fn drop_oldest(&mut self, names: u64) {
-        let (store, excess) = (self.om.state.store().unwrap(), Amount { space: 0, names });
-        let page = surplus::oldest(&*store, &[self.scope(self.root)], excess, Shortage::Space);
+        self.make_room(Amount { space: 0, names });
+    }
+
+    fn make_room(&mut self, excess: Amount) {
+        let (store, mut tally) = (self.om.state.store().unwrap(), Tally::default());
+        let (scopes, space_of) = ([self.scope(self.root)], |it: &OrphanRow| {
+            tally.add(&*store, it)
+        });
+        let page = surplus::oldest(&*store, &scopes, excess, Shortage::Space, space_of);
         self.remove(page.unwrap().0);
+    }
+
+    /// Returns the bytes of one copy that the end of all kept files would free.
+    fn freeable(&self) -> u64 {
+        let space = Census::default().advance(&*self.om.state.store().unwrap());
+        space.unwrap().unwrap() / 3
+    }
+
+    fn copy(&mut self, from: &str, to: &str) {
+        self.run(Body::CopyKey(CopyKeyRequest {
+            source: args(from),
+            key_args: args(to),
+            ..Default::default()
+        }));
+    }
+
+    fn lost(&self) -> Vec<LostNames> {
+        losses::of_bucket(&*self.om.state.store().unwrap(), self.root.bucket()).unwrap()
     }
 
     fn give_way(&mut self, dir: DirRef) {
@@ -604,6 +630,93 @@ fn a_snapshot_keeps_the_blocks_of_an_expired_file_only_if_it_has_the_file() {
         (it.freed_blocks(), it.om.rows(tables::SNAPSHOT_BLOCK)),
         (1, 1)
     );
+}
+
+#[test]
+fn a_held_snapshot_pushes_no_kept_file_out() {
+    let mut it = Rig::new(false);
+    assert_eq!(set_quota(&mut it.om, "", Some(3 * 100), None), Status::Ok);
+    it.put("old", 70);
+    assert!(it.om.call(snapshot("one")).success());
+    let hold = HoldSnapshotRequest {
+        volume: "vol".into(),
+        bucket: "bucket".into(),
+        snapshot: "one".into(),
+        hold: "keep".into(),
+        until_ms: Some(DAY.retention_ms),
+        skipped: 0,
+    };
+    assert!(it.om.call(Body::HoldSnapshot(hold)).success());
+    it.put("chapter", 5);
+    it.delete("chapter");
+    it.delete("old");
+    it.give_way(it.root);
+    assert_eq!(it.shown(), "chapter-5 old-70");
+}
+
+#[test]
+fn kept_files_free_only_the_space_that_no_other_file_or_snapshot_needs() {
+    let mut it = Rig::new(false);
+    let root = it.root;
+    let delete = |it: &mut Rig, name| it.run(unlink(root, name, false, None));
+    it.file(root, "held");
+    assert!(it.om.call(snapshot("one")).success());
+    it.file(root, "source");
+    it.file(root, "newest");
+    it.put("inline", 10);
+    for name in ["copy1", "copy2"] {
+        it.copy("source", name);
+    }
+    for name in ["held", "inline", "copy1", "copy2"] {
+        delete(&mut it, name);
+    }
+    assert_eq!((it.usage(), it.freeable()), ([4, 310], 0));
+    delete(&mut it, "source");
+    assert_eq!(it.freeable(), 100);
+    delete(&mut it, "newest");
+    assert_eq!(it.freeable(), 200);
+    it.make_room(Amount { space: 1, names: 0 });
+    assert_eq!((it.shown(), it.freed_blocks()), ("newest-100".into(), 1));
+}
+
+#[test]
+fn a_bucket_records_its_lost_names_in_bounded_space_until_it_keeps_nothing() {
+    let mut it = Rig::new(true);
+    let many = Vec::from_iter((100..200).map(|n| format!("many/{n}")));
+    // The first file of `twice` is no loss, because a newer one is kept.
+    let keys = ["a", "twice"]
+        .into_iter()
+        .chain(many.iter().map(String::as_str));
+    for key in keys.chain(["z", "twice"]) {
+        it.put(key, 1);
+        it.delete(key);
+    }
+    it.drop_oldest(50);
+    it.drop_oldest(53);
+    let lost = it.lost();
+    assert_eq!(lost.len(), losses::MAX_RANGES);
+    assert_eq!(lost.iter().map(|it| it.count).sum::<u64>(), 102);
+    assert!(lost[0].last == "a" && lost[losses::MAX_RANGES - 1].first == "z");
+    for key in many.iter().map(String::as_bytes) {
+        assert!(
+            lost.iter()
+                .any(|it| it.first[..] <= *key && *key <= it.last[..])
+        );
+    }
+    it.expire(i64::MAX);
+    assert_eq!(it.lost(), []);
+}
+
+#[test]
+fn the_previous_layout_stores_neither_former_directories_nor_losses() {
+    let mut it = Rig::new(false);
+    it.om.layout = Some(18);
+    it.put("a/b/c", 1);
+    it.run(delete_tree("a"));
+    (0..3).for_each(|_| it.om.purge());
+    assert!(it.entries().iter().all(|(_, it)| it.markers.is_empty()));
+    it.drop_oldest(1);
+    assert_eq!((it.shown(), it.lost()), ("a/ a/b/".into(), Vec::new()));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use ozone_kv::Keys;
 use ozone_om::ops::undelete::list::list;
+use ozone_om::state::namespace::kept_files::surplus;
 use ozone_om::state::namespace::{self, key_path};
 use ozone_om::state::principal::Principal;
 use ozone_om::tables;
@@ -141,7 +142,7 @@ impl Rig {
     fn find(&self, key: &str) -> Option<InodeRef> {
         let store = self.om.state.store().unwrap();
         let (dir, name, found) = key_path::resolve(&*store, &self.root, key).unwrap()?;
-        Some(InodeRef::of(dir, name, &found.row))
+        Some(InodeRef::of(dir, &name, &found.row))
     }
 
     fn row(&self, key: &str) -> InodeRow {
@@ -155,7 +156,7 @@ impl Rig {
     fn place(&self, key: &str) -> (Option<DirRef>, bytes::Bytes) {
         let (store, path) = (
             self.om.state.store().unwrap(),
-            key_path::split(&self.root, key).unwrap(),
+            key_path::split(&self.root, key.as_bytes()).unwrap(),
         );
         let dir = key_path::parent(&*store, &self.root, &path).unwrap();
         (dir, path.last().unwrap().to_vec().into())
@@ -334,6 +335,92 @@ fn a_private_directory_protects_its_files_after_its_deletion_or_rename() {
             assert_eq!(it.undelete(ANN, "private/f", "back"), (1, 0));
         });
     }
+}
+
+#[test]
+fn a_private_directory_protects_a_file_whose_parent_has_moved_out_of_it() {
+    for is_recursive in [false, true] {
+        in_both_layouts(|mut it| {
+            let (inner, file) = ("staging/site/etc/", "staging/site/etc/secret");
+            it.make(ANN, "team/", 0o777);
+            it.make(ANN, "staging/", 0o700);
+            it.make(ANN, "staging/site/", 0o777);
+            it.make(ANN, inner, 0o777);
+            it.make(ANN, file, 0o644);
+            match is_recursive && !it.root.is_object_store() {
+                true => it.delete_tree("staging/site/etc"),
+                false => it.delete(file),
+            }
+            it.rename("staging/site/", "team/site/");
+            if it.root.is_object_store() {
+                it.rename(inner, "team/site/etc/");
+            }
+            it.delete("staging/");
+            assert!(!it.sees(BOB, "").contains(&file.to_owned()));
+            assert!(it.sees(BOB, file).is_empty());
+            assert_eq!(it.undelete(BOB, file, "loot"), (0, 1));
+            assert_eq!(it.purge(BOB, file), 0);
+            assert_eq!(it.undelete(ANN, file, ""), (1, 0));
+            assert_eq!(it.row("staging/").mode, 0o700);
+        });
+    }
+}
+
+#[test]
+fn a_private_directory_protects_a_file_whose_parent_has_moved_into_it() {
+    let mut it = Rig::new(false);
+    it.make(ANN, "private/", 0o700);
+    it.make(ANN, "site/", 0o777);
+    it.make(ANN, "site/f", 0o644);
+    it.delete("site/f");
+    assert_eq!(it.sees(BOB, ""), ["site/f"]);
+    it.rename("site/", "private/site/");
+    assert!(it.sees(BOB, "").is_empty());
+    assert_eq!(it.undelete(BOB, "site/f", "loot"), (0, 1));
+}
+
+#[test]
+fn a_listing_counts_the_missing_names_below_its_path_and_shows_them_to_their_owner() {
+    in_both_layouts(|mut it| {
+        for key in ["d/", "d2/", "private/"] {
+            it.make(ANN, key, if key == "private/" { 0o700 } else { 0o755 });
+        }
+        for key in [
+            "d/lost",
+            "d2/lost",
+            "private/lost",
+            "d/kept",
+            "private/kept",
+        ] {
+            it.make(ANN, key, 0o644);
+            it.delete(key);
+        }
+        let store = it.om.state.store().unwrap();
+        let scopes = [surplus::scope_of(
+            &namespace::bucket(&*store, "vol", "bucket").unwrap(),
+        )];
+        let excess = Amount { space: 0, names: 3 };
+        let page = surplus::oldest(&*store, &scopes, excess, Shortage::Quota, |_| Ok(0));
+        let request = PurgeRequest {
+            kept_files: Some(page.unwrap().0),
+            ..Default::default()
+        };
+        assert!(it.om.call(Body::Purge(request)).success());
+        let missing = |user, path: &str| {
+            let request = ListDeletedRequest {
+                volume: "vol".into(),
+                bucket: "bucket".into(),
+                path: path.into(),
+                ..Default::default()
+            };
+            let principal = Principal::of(&it.request(user, None));
+            let page = list(&request, principal.as_ref(), &*store).unwrap();
+            Vec::from_iter(page.missing.into_iter().map(|it| it.first))
+        };
+        assert_eq!(missing(ANN, "d"), ["d/lost"]);
+        assert_eq!(missing(BOB, "d"), [""]);
+        assert!(missing(BOB, "private").is_empty());
+    });
 }
 
 #[test]

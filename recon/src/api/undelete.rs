@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use ozone_client::Objects;
-use ozone_client::objects::{DeletedFilter, KeyName};
+use ozone_client::objects::{DeletedFilter, DeletedListing, KeyName};
 use ozone_common::admission::{Limits, Permit};
 use ozone_proto::undelete::{DeletedEntry, Progress};
 
@@ -85,7 +85,7 @@ async fn find(
     objects: &Objects,
     name: KeyName<'_>,
     id: Option<&str>,
-) -> Result<(DeletedFilter, Vec<DeletedEntry>)> {
+) -> Result<(DeletedFilter, DeletedListing)> {
     let filter = DeletedFilter {
         id: id
             .map(str::parse::<u64>)
@@ -93,19 +93,19 @@ async fn find(
             .map_err(ApiError::invalid)?,
         since_ms: None,
     };
-    let mut entries = objects.all_deleted(name, MAX_ENTRIES).await?;
-    if entries.len() > MAX_ENTRIES {
+    let mut listing = objects.all_deleted(name, MAX_ENTRIES).await?;
+    if listing.entries.len() > MAX_ENTRIES {
         return Err(ApiError::invalid(format!(
             "over {MAX_ENTRIES} names are kept there: run `ozone undelete`"
         )));
     }
-    filter.apply(name.key, &mut entries);
-    match entries.is_empty() {
+    filter.apply(name.key, &mut listing.entries);
+    match listing.entries.is_empty() {
         true => Err(ApiError::new(
             axum::http::StatusCode::NOT_FOUND,
             "it is no longer kept",
         )),
-        false => Ok((filter, entries)),
+        false => Ok((filter, listing)),
     }
 }
 
@@ -117,12 +117,17 @@ pub(super) async fn restore(
 ) -> Result<Undeleted> {
     let (client, _turn) = (call.client().await?, turn(call).await?);
     let objects = client.objects();
-    let (filter, entries) = find(objects, name, id).await?;
-    let choice = filter.choose(name.key, entries, !to.is_empty());
+    let (filter, listing) = find(objects, name, id).await?;
+    let choice = filter.choose(name.key, listing.entries, !to.is_empty());
     let mut sum = Undeleted {
         older: choice.older,
         ..Default::default()
     };
+    let lacking = Progress {
+        skipped: filter.lacking(name.key, &choice.entries, &listing.missing),
+        ..Default::default()
+    };
+    add(&mut sum, &lacking);
     objects
         .undelete(name, to, &choice.entries, |it| add(&mut sum, &it))
         .await?;
@@ -132,7 +137,10 @@ pub(super) async fn restore(
 pub(super) async fn purge(call: &Call, name: KeyName<'_>, id: Option<&str>) -> Result<Undeleted> {
     let (client, _turn) = (call.client().await?, turn(call).await?);
     let objects = client.objects();
-    let (entries, mut sum) = (find(objects, name, id).await?.1, Undeleted::default());
+    let (entries, mut sum) = (
+        find(objects, name, id).await?.1.entries,
+        Undeleted::default(),
+    );
     objects
         .purge_deleted(name, &entries, |it| add(&mut sum, &it))
         .await?;

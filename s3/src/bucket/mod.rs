@@ -8,7 +8,6 @@ pub(crate) mod versions;
 
 use ozone_client::objects::{NewBucket, Page};
 use ozone_client::wire::om::Status;
-use ozone_client::wire::om::ozone_acl_info::OzoneAclScope;
 use ozone_client::wire::settings::{BucketSetting, ObjectLock};
 use ozone_client::{ClientError, Objects};
 use s3s::dto::*;
@@ -100,9 +99,9 @@ impl Gateway {
         let is_plain = new.acls.is_none()
             && new.settings.is_empty()
             && request.input.create_bucket_configuration.is_none();
-        if new.acls.is_none() && !self.volume_has_default_acl(&objects).await {
+        if new.acls.is_none() {
             // As at Amazon, the bucket is private. The OM's default would open it to the owner's primary group.
-            new.acls = Some(Vec::new());
+            (new.acls, new.prefers_default_acl) = (Some(Vec::new()), true);
         }
         match self.create_with_volume(&objects, bucket, new).await {
             Err(error) if has_status(&error, Status::BucketAlreadyExists) => {
@@ -114,13 +113,6 @@ impl Gateway {
             location: Some(format!("/{bucket}")),
             bucket_arn: None,
         }))
-    }
-
-    /// Returns whether the volume has entries that new buckets inherit. In doubt it has none, which opens nothing.
-    async fn volume_has_default_acl(&self, objects: &Objects) -> bool {
-        let volume = objects.info_volume(&self.volume).await;
-        let mut entries = volume.into_iter().flat_map(|it| it.volume_acls);
-        entries.any(|it| it.acl_scope() == OzoneAclScope::Default)
     }
 
     async fn create_with_volume(

@@ -127,6 +127,7 @@ pub(crate) fn site(plan: &Plan) -> Config {
         ("ozone.om.db.cache.size", "64MB"),
         ("hdds.heartbeat.interval", "500ms"),
         ("fs.trash.interval", "10080"),
+        ("fs.undelete.default.retention", "0"),
         ("ozone.backup.dir", BACKUP_DIR),
         ("ozone.s3g.http-address", &gateway),
         ("ozone.scm.heartbeat.thread.interval", "500ms"),

@@ -29,6 +29,7 @@ use crate::panics::assert_no_panic;
 use crate::refused::Refused;
 use crate::refused::without_notices;
 use crate::signal::kill;
+use crate::site::NO_UNDELETE;
 
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// Last line of the startup summary.
@@ -180,6 +181,10 @@ impl Cluster {
         command.args((!self.options.local_calls).then_some("--no-local-calls"));
         if let Some(replicas) = self.options.replication {
             command.args(["--replication", replicas]);
+        }
+        if !self.options.default_undelete {
+            let (key, value) = NO_UNDELETE;
+            command.args(["--set", &format!("{key}={value}")]);
         }
         for set in &self.options.sets {
             command.args(["--set", &set.replace("{dir}", &self.dir.to_string_lossy())]);

@@ -25,6 +25,8 @@ pub struct ClusterOptions {
     pub recon: bool,
     /// Whether the mount and the gateway call the OM inside the process, instead of over the network.
     pub local_calls: bool,
+    /// Whether new buckets keep deleted files, as they do [outside tests](crate::site::NO_UNDELETE).
+    pub default_undelete: bool,
 }
 
 impl Default for ClusterOptions {
@@ -37,6 +39,7 @@ impl Default for ClusterOptions {
             environment: Vec::new(),
             recon: false,
             local_calls: false,
+            default_undelete: false,
         }
     }
 }

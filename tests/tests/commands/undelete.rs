@@ -4,11 +4,14 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::{PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use ozone_tests::content::write_durably;
 use ozone_tests::s3::S3;
 use ozone_tests::shell::run;
+use ozone_tests::wait::wait_for;
 use ozone_tests::{Cluster, ClusterOptions};
+use serde_json::Value;
 
 pub(crate) fn shared() -> Cluster {
     Cluster::shared_with(ClusterOptions::single_replica())
@@ -97,6 +100,62 @@ pub(crate) fn restore_trees(cluster: &Cluster, files: usize) {
         );
     }
     cluster.succeed(&["admin", "fsck", "--deep", &format!("/s3v/{work}")]);
+}
+
+#[test]
+fn every_new_bucket_keeps_deleted_files_unless_it_must_erase_them_or_opts_out() {
+    let cluster = Cluster::start(ClusterOptions {
+        default_undelete: true,
+        ..ClusterOptions::single_replica()
+    });
+    let (s3, volume) = (S3::of(&cluster, "root"), cluster.mountpoint().join("s3v"));
+    assert_eq!(s3.call("PUT", "/gateway", b"").status, 200);
+    cluster.sh("bucket create s3v/shell");
+    cluster.succeed(&["fs", "-mkdir", "/s3v/hadoop"]);
+    fs::create_dir(volume.join("mount")).unwrap();
+    let retention = |bucket: &str| {
+        let info = cluster.sh(&format!("bucket info s3v/{bucket}"));
+        serde_json::from_str::<Value>(&info).unwrap()["undelete"]["retention"].clone()
+    };
+    for bucket in ["gateway", "shell", "hadoop", "mount"] {
+        assert_eq!(retention(bucket), "1d", "{bucket}");
+        let file = volume.join(bucket).join("file");
+        write_durably(&file, b"text").unwrap();
+        fs::remove_file(&file).unwrap();
+        undelete(&cluster, &format!("/s3v/{bucket}/file"));
+        assert_eq!(fs::read(file).unwrap(), b"text");
+    }
+    for (option, bucket, expected) in [
+        ("--enforcegdpr", "gdpr", Value::Null),
+        ("--undelete off", "off", Value::Null),
+        ("--undelete 7d", "week", "7d".into()),
+    ] {
+        cluster.sh(&format!("bucket create {option} s3v/{bucket}"));
+        assert_eq!(retention(bucket), expected);
+    }
+}
+
+#[test]
+fn the_undelete_of_an_incomplete_tree_names_the_missing_files_and_fails() {
+    for layout in ["fso", "obs"] {
+        let cluster = shared();
+        let (work, dir) = create_bucket(&cluster, layout);
+        cluster.sh(&format!("bucket setquota s3v/{work} --space-quota 1MB"));
+        fs::create_dir(dir.join("thesis")).unwrap();
+        for name in ["thesis/first", "thesis/second"] {
+            write_durably(&dir.join(name), &[7; 400_000]).unwrap();
+            fs::remove_file(dir.join(name)).unwrap();
+        }
+        write_durably(&dir.join("output"), &[7; 400_000]).unwrap();
+        let tree = format!("/s3v/{work}/thesis");
+        wait_for(Duration::from_secs(60), || {
+            let kept = undelete(&cluster, &format!("--list {tree}"));
+            (!kept.contains("first")).then_some(()).ok_or(kept)
+        });
+        let error = refusal(&cluster, &tree);
+        assert!(error.contains(&format!("missing {tree}/first")), "{error}");
+        assert!(dir.join("thesis/second").exists());
+    }
 }
 
 #[test]

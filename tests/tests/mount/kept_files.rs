@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use nix::sys::statvfs::statvfs;
 use ozone_tests::content::{bytes, write_durably};
+use ozone_tests::power::PowerDisk;
 use ozone_tests::shell::parse_kept;
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Cluster, ClusterOptions};
+use ozone_tests::{Cluster, ClusterOptions, DaemonOptions, Daemons};
 
 const MIB: usize = 1 << 20;
 
@@ -61,6 +62,41 @@ fn a_long_map_is_kept_whole_although_it_is_truncated_in_steps() {
     file.set_len(0).unwrap();
     file.sync_all().unwrap();
     await_kept(&cluster, "bucket", [1, 600]);
+}
+
+#[test]
+fn df_offers_the_space_of_a_deleted_file_but_not_that_of_its_deleted_copies() {
+    let disk = PowerDisk::sized(1 << 30);
+    let cluster = Daemons::start(DaemonOptions {
+        datanodes_in: Some(disk.path()),
+        ..DaemonOptions::single_replica()
+    });
+    let bucket = cluster.bucket("vol", "bucket");
+    cluster.succeed_line("sh bucket update --undelete 1d vol/bucket");
+    let await_offer = |is_expected: &dyn Fn(usize) -> bool| {
+        wait_for(Duration::from_secs(60), || {
+            let space = statvfs(&bucket).unwrap();
+            let offered = (space.blocks_available() * space.fragment_size()) as usize / MIB;
+            is_expected(offered)
+                .then_some(offered)
+                .ok_or(format!("{offered} MiB"))
+        })
+    };
+    let empty = await_offer(&|offered| offered > 0);
+    write_durably(&bucket.join("data"), &bytes(1, 20 * MIB)).unwrap();
+    await_offer(&|offered| offered <= empty - 18);
+    for n in 0..4 {
+        cluster.succeed_line(&format!("sh key cp vol/bucket data copy{n}"));
+        fs::remove_file(bucket.join(format!("copy{n}"))).unwrap();
+    }
+    fs::remove_file(bucket.join("data")).unwrap();
+    wait_for(Duration::from_secs(60), || {
+        let info = cluster.succeed_line("sh bucket info vol/bucket");
+        (parse_kept(&info) == [5, 100 * MIB])
+            .then_some(())
+            .ok_or(info)
+    });
+    await_offer(&|offered| offered.abs_diff(empty) <= 5);
 }
 
 #[test]

@@ -142,7 +142,7 @@ impl Turn<'_, '_> {
             Group::Quota => self.tree_in(LIMITED),
             Group::ObjectStore => self.tree_in(OBJECTS),
             Group::Policy => self.tree_in(RULED),
-            Group::NoJournal => self.tree_in_new_bucket("--journal off"),
+            Group::NoJournal => self.tree_in_new_bucket("--journal off --undelete off"),
             Group::Undelete => self.tree_in_new_bucket("--undelete 1d"),
             Group::Existing => self.existing(),
             Group::EightMounts => self.eight_mounts(),

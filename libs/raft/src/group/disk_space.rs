@@ -73,6 +73,12 @@ impl Group {
         self.is_disk_full() || self.space.quorum_full.load(Ordering::SeqCst)
     }
 
+    /// Returns whether this leader is [out of space](Self::is_out_of_space), or its own disk is within one more reserve of that.
+    pub fn is_short_of_space(&self) -> bool {
+        let available = self.space.available();
+        self.is_out_of_space() || available.is_some_and(|it| it < 2 * DISK_RESERVE)
+    }
+
     /// Never returns.
     pub(super) async fn watch_space_of_followers(&self) {
         loop {

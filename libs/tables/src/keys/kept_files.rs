@@ -19,6 +19,9 @@ binary_keys! {
 
     /// A scope, as in a [`KeptAgeKey`].
     struct KeptUsageKey tag(b"#KEPTUSAGE/") { scope: FileId }
+
+    /// A bucket that has lost such names.
+    struct KeptLossKey tag(b"#KEPTLOSS/") { bucket: BucketId }
 }
 
 /// Orders the removals in a bucket.

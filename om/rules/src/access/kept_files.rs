@@ -2,6 +2,7 @@
 //!
 //! Suppose that Ann deletes `private/notes`, which has the mode 0644, and then renames or deletes `private`. That directory still
 //! decides. So does any directory that has its path now: it may be the restored one, which Ann has closed since.
+//! If she moves the file's directory out of `private`, both `private` and the directories above the new place decide.
 
 use ozone_model::NativeAcl;
 use ozone_proto::namespace::{DirRef, InodeRow};
@@ -21,6 +22,8 @@ pub struct FormerName<'a> {
     pub path: &'a [u8],
     /// Those below the root, the highest first. `None` if one is no longer known: then only owners have rights.
     pub directories: Option<&'a [InodeRow]>,
+    /// The directories from the root down to its former parent, if that parent has moved since. Otherwise empty.
+    pub moved: &'a [InodeRow],
 }
 
 /// Returns `path` up to its last slash, unless that is its last byte.
@@ -48,16 +51,28 @@ impl FormerName<'_> {
         Ok((found, true))
     }
 
-    /// Returns the former directories, and the present ones if they are others.
+    /// Returns the former directories, and those above the former parent if that has moved.
+    fn own_ancestries(&self) -> Vec<Vec<InodeRow>> {
+        let moved = Some(self.moved).filter(|it| !it.is_empty() && self.directories.is_some());
+        let former = self.directories.unwrap_or_default();
+        [former]
+            .into_iter()
+            .chain(moved)
+            .map(<[_]>::to_vec)
+            .collect()
+    }
+
+    /// Like [`own_ancestries`](Self::own_ancestries), with the directories that have the path now if they are others.
     fn ancestries(&self, rows: &impl Rows) -> Result<Vec<Vec<InodeRow>>> {
         let former = self.directories.unwrap_or_default();
         let (mut present, has_parent) = self.present_directories(rows)?;
         let is_former = |row: &InodeRow| former.iter().any(|it| it.object_id == row.object_id);
-        if present.iter().all(is_former) {
-            return Ok(vec![former.to_vec()]);
+        let mut all = self.own_ancestries();
+        if !present.iter().all(is_former) {
+            present.extend(former.last().filter(|_| !has_parent).cloned());
+            all.push(present);
         }
-        present.extend(former.last().filter(|_| !has_parent).cloned());
-        Ok(vec![former.to_vec(), present])
+        Ok(all)
     }
 }
 
@@ -107,7 +122,7 @@ impl Principal {
         // An owner has every right of an ACL, and policies bind owners too. A stranger's directory at the
         // former path must not prevent the owner's purge.
         let ancestries = match row.is_owned_by(&self.identity) {
-            true => vec![name.directories.unwrap_or_default().to_vec()],
+            true => name.own_ancestries(),
             false => name.ancestries(rows)?,
         };
         for directories in ancestries {

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use ozone_common::names;
+use ozone_model::NativeAcl;
 use ozone_proto::bucket::gdpr_flag;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{Accounting, BucketRow, InodeKind, InodeRow, Replication, VolumeRow};
 use ozone_proto::om::{BucketLayoutProto, CreateBucketRequest, CreateBucketResponse, Status};
 use ozone_proto::settings::{BucketSetting, Encryption, ObjectLock, TypedSetting, Versioning};
-use ozone_tables::{BucketIdKey, BucketKey};
+use ozone_tables::{BucketIdKey, BucketKey, VolumeKey};
 
 use super::settings;
 use crate::access::rights::{Access, Right};
@@ -37,6 +38,8 @@ pub struct NewBucket {
     /// `None` selects the cluster's default.
     pub replication: Option<Replication>,
     pub ssd: bool,
+    /// Whether it keeps deleted files for the cluster's default time. A GDPR bucket never does.
+    pub default_undelete: bool,
     /// -1 for no quota.
     pub quota_bytes: i64,
     /// -1 for no quota.
@@ -98,6 +101,17 @@ impl WriteOperation for CreateBucketRequest {
             self.validate()?;
         }
         let info = &mut self.bucket_info;
+        if info.prefers_default_acl.take() == Some(true) {
+            let key = VolumeKey::new(&info.volume_name);
+            let volume = ctx
+                .leader
+                .read_cached(move |rows| tables::VOLUME.get(rows, &key));
+            let inode = Box::pin(volume).await?.and_then(|it| it.inode);
+            let entries = inode.unwrap_or_default().native_acl();
+            if entries.iter().any(|entry| entry.is_default) {
+                info.exact_acl = None;
+            }
+        }
         // The leader decides, because the members may be configured differently.
         info.bucket_layout
             .get_or_insert(ctx.leader.default_bucket_layout.into());
@@ -150,6 +164,7 @@ pub fn apply(request: &CreateBucketRequest, apply: &mut Apply<'_>) -> Result<Cre
             .transpose()?,
         ssd: apply.command.layout.has(Feature::DiskClasses)
             && requested_class(info.storage_type).is_ok_and(|it| it.is_ssd()),
+        default_undelete: !info.without_undelete(),
         quota_bytes: quota(info.quota_in_bytes),
         quota_namespace: quota(info.quota_in_namespace),
     };
@@ -201,6 +216,7 @@ pub fn create(apply: &mut Apply<'_>, volume: VolumeRow, new: NewBucket) -> Resul
         used_namespace: 0,
         replication: new.replication,
         ssd: new.ssd,
+        undelete: (apply.command.default_undelete).filter(|_| new.default_undelete && !new.gdpr),
         accounting: Some(Accounting {
             counted: true,
             owners_counted: true,

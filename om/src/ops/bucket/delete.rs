@@ -14,7 +14,7 @@ use crate::ops::operation::{
 use crate::ops::snapshot::restore::clone;
 use crate::state::apply::Apply;
 use crate::state::namespace::cursor::{Order, TreeCursor};
-use crate::state::namespace::{self, implied, kept_drafts};
+use crate::state::namespace::{self, implied, kept_drafts, kept_files};
 use crate::state::snapshots;
 use crate::state::target::Target;
 use crate::state::usage::{unlinked, users};
@@ -103,6 +103,7 @@ pub(crate) fn remove(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
     webhooks::update_deliveries(apply, bucket, None)?;
     bucket_settings::forget(apply, bucket);
     journal::forget(apply, id)?;
+    kept_files::losses::forget(apply, id)?;
     if tables::RESTORE.contains(apply, &RestoreKey::new(id))? {
         apply.delete(tables::RESTORE, &RestoreKey::new(id));
     }

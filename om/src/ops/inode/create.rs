@@ -202,6 +202,7 @@ fn create_bucket(request: &CreateRequest, apply: &mut Apply<'_>, dir: &DirRef) -
         gdpr: false,
         replication: None,
         ssd: false,
+        default_undelete: true,
         quota_bytes: -1,
         quota_namespace: -1,
     };

@@ -41,7 +41,8 @@ impl LeaderOperation for StatFsRequest {
             policy.redundancy.usable_bytes(bytes)
         });
         // Kept files give way to writers. One that has found the disks full waits for that, as for garbage.
-        let (kept, mut awaited) = (usable(leader.space_pressure.kept()), 0);
+        let taken = space.capacity.saturating_sub(space.available);
+        let (kept, mut awaited) = (usable(leader.space_pressure.freeable()).min(taken), 0);
         space.available += kept;
         if self.out_of_space {
             // Stranded space serves no writer.

@@ -20,6 +20,8 @@ pub(super) struct Ancestry {
     pub(super) directories: Vec<InodeRow>,
     /// For each directory of a filesystem bucket: its entry and its quota, if it is deleted.
     pub(super) entries: Vec<Option<(KeptFileKey, Option<Quota>)>>,
+    /// As in a [`FormerName`].
+    moved: Vec<InodeRow>,
     is_complete: bool,
 }
 
@@ -37,7 +39,10 @@ impl Ancestry {
         *self = Self::default();
         self.is_complete = match root.is_object_store() {
             true => self.add_markers(rows, root, &entry.markers)?,
-            false => self.add_directories(rows, root, entry.parent_id)?,
+            false => {
+                self.add_directories(rows, root, entry.parent_id)?
+                    && self.add_former(rows, root, &entry.markers)?
+            }
         };
         self.of = (entry.parent_id, entry.markers.clone());
         Ok(())
@@ -49,13 +54,14 @@ impl Ancestry {
             root,
             path: &key.path.0,
             directories: self.is_complete.then_some(&self.directories),
+            moved: &self.moved,
         }
     }
 
     /// Returns the number of rows that the lookup and the checks of one name read, roughly.
     pub(super) fn cost(&self, key: &KeptFileKey) -> usize {
         let depth = key.path.0.iter().filter(|it| **it == b'/').count();
-        4 * (1 + depth + self.directories.len())
+        4 * (1 + depth + self.directories.len() + self.moved.len())
     }
 
     /// Returns whether the directories are those of a path with so many above it.
@@ -63,31 +69,52 @@ impl Ancestry {
         self.is_complete && self.entries.len() == depth
     }
 
+    /// Adds the directories that are above the parent now, or were when they were deleted.
     fn add_directories(&mut self, rows: &impl Rows, root: &DirRef, mut id: u64) -> Result<bool> {
         while id != root.bucket_id && self.directories.len() < MAX_DEPTH {
-            let object = ObjectId(id);
-            let live = namespace::directory_location(rows, root.volume(), root.bucket(), object)?;
-            let (row, entry) = if let Some(location) = live {
-                id = location.parent_id;
-                let row =
-                    namespace::subdirectory(rows, &root.with_parent(ObjectId(id)), &location.name)?;
-                (row, None)
-            } else if let Some((key, entry)) = kept_files::directory(rows, root, object)? {
-                id = entry.parent_id;
-                (
-                    Some(kept_files::inode(rows, root, &entry)?),
-                    Some((key, entry.quota)),
-                )
-            } else {
-                (None, None)
+            let Some(parent) = self.add_directory(rows, root, id)? else {
+                return Ok(false);
             };
-            let Some(row) = row else { return Ok(false) };
-            self.directories.push(row);
-            self.entries.push(entry);
+            id = parent;
         }
         self.directories.reverse();
         self.entries.reverse();
         Ok(id == root.bucket_id)
+    }
+
+    /// Turns to the directories with the `ids` of the time of the deletion, if the parent has moved since.
+    fn add_former(&mut self, rows: &impl Rows, root: &DirRef, ids: &[u64]) -> Result<bool> {
+        if ids.is_empty() || self.directories.iter().map(|it| &it.object_id).eq(ids) {
+            return Ok(true);
+        }
+        self.moved = std::mem::take(&mut self.directories);
+        self.entries.clear();
+        for id in ids {
+            if self.add_directory(rows, root, *id)?.is_none() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Adds the directory `id` of a filesystem bucket, if it is live or kept, and returns the id of its parent.
+    fn add_directory(&mut self, rows: &impl Rows, root: &DirRef, id: u64) -> Result<Option<u64>> {
+        let id = ObjectId(id);
+        let live = namespace::directory_location(rows, root.volume(), root.bucket(), id)?;
+        let (parent, row, entry) = if let Some(location) = live {
+            let parent = root.with_parent(ObjectId(location.parent_id));
+            let row = namespace::subdirectory(rows, &parent, &location.name)?;
+            (location.parent_id, row, None)
+        } else if let Some((key, entry)) = kept_files::directory(rows, root, id)? {
+            (entry.parent_id, entry.directory, Some((key, entry.quota)))
+        } else {
+            return Ok(None);
+        };
+        Ok(row.map(|row| {
+            self.directories.push(row);
+            self.entries.push(entry);
+            parent
+        }))
     }
 
     fn add_markers(&mut self, rows: &impl Rows, root: &DirRef, ids: &[u64]) -> Result<bool> {

@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 
 use ozone_kv::EncodeKey;
 use ozone_model::NativeAcl;
-use ozone_proto::namespace::{BucketRow, DirRef, InodeRow, KeptFileRow};
-use ozone_proto::undelete::{DeletedEntry, ListDeletedRequest, ListDeletedResponse};
+use ozone_proto::namespace::{BucketRow, DirRef, InodeRow, KeptFileRow, LostNames};
+use ozone_proto::undelete::{DeletedEntry, ListDeletedRequest, ListDeletedResponse, MissingNames};
 use ozone_tables::KeptFileKey;
 
 use super::ancestry::Ancestry;
@@ -52,8 +52,48 @@ impl LeaderOperation for ListDeletedRequest {
     }
 }
 
-/// A page ends only at an entry that the caller may see, because `next` shows its path.
+/// Returns one page of entries, with the names that are missing among them.
 pub fn list(
+    request: &ListDeletedRequest,
+    principal: Option<&Principal>,
+    rows: &impl Rows,
+) -> Result<ListDeletedResponse> {
+    let mut reply = page(request, principal, rows)?;
+    // Otherwise a stranger could find out whether a private path has existed.
+    if !reply.entries.is_empty() {
+        let root = namespace::root_of(rows, &request.volume, &request.bucket)?;
+        let below = prefix_below(&normalized(&root, &request.path));
+        let lost = kept_files::losses::of_bucket(rows, root.bucket())?.into_iter();
+        reply.missing = Vec::from_iter(lost.filter_map(|it| missing(it, &below, principal)));
+    }
+    Ok(reply)
+}
+
+/// Describes a range if it may have paths with the prefix `below`. Only the owner of the files learns their names,
+/// because their directories are no longer known.
+fn missing(lost: LostNames, below: &[u8], principal: Option<&Principal>) -> Option<MissingNames> {
+    let is_before = lost.last[..] < *below;
+    let is_after = lost.first[..] > *below && !lost.first.starts_with(below);
+    if is_before || is_after {
+        return None;
+    }
+    let is_shown = lost.first.starts_with(below)
+        && lost.last.starts_with(below)
+        && principal.is_none_or(|it| !it.identity.is_anonymous && it.identity.user == lost.owner);
+    let (first, last) = match is_shown {
+        true => (lost.first, lost.last),
+        false => Default::default(),
+    };
+    Some(MissingNames {
+        first,
+        last,
+        count: lost.count,
+        deleted_ms: lost.deleted_ms,
+    })
+}
+
+/// A page ends only at an entry that the caller may see, because `next` shows its path.
+fn page(
     request: &ListDeletedRequest,
     principal: Option<&Principal>,
     rows: &impl Rows,

@@ -128,7 +128,7 @@ fn an_externally_filled_disk_stops_writes_without_data_loss() {
 }
 
 #[test]
-fn small_kept_files_give_way_to_a_full_disk_of_the_om() {
+fn small_kept_files_give_way_before_the_disk_of_the_om_is_full() {
     let disk = PowerDisk::sized(DISK);
     let mut cluster = Cluster::start(on_disk(&disk));
     let bucket = cluster.bucket("vol", "bucket");
@@ -142,12 +142,11 @@ fn small_kept_files_give_way_to_a_full_disk_of_the_om() {
     wait_for(RECOVERY_TIMEOUT, || {
         (kept() == 2).then_some(()).ok_or("not kept".to_owned())
     });
-    disk.take(DISK);
+    disk.fill_until_free(110 * MIB);
     wait_for(RECOVERY_TIMEOUT, || {
-        let _ = write_durably(&bucket.join("live"), b"");
+        write_durably(&bucket.join("live"), b"").unwrap();
         (kept() < 2).then_some(()).ok_or("all are kept".to_owned())
     });
-    disk.free();
     cluster.stop();
 }
 

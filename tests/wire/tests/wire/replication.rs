@@ -61,6 +61,7 @@ fn config(dir: &Path, more: &[(&str, String)]) -> Config {
         ("ozone.scm.heartbeat.thread.interval", "200ms".to_owned()),
         ("ozone.scm.stale.node.interval", "2s".to_owned()),
         ("ozone.scm.dead.node.interval", "4s".to_owned()),
+        ("fs.undelete.default.retention", "0".to_owned()),
     ];
     let config = Config::from_pairs(own).unwrap();
     config

@@ -44,9 +44,18 @@ impl Path {
     }
 }
 
-/// The paths of directories, each with a final slash.
+/// The way from the root of a bucket to a directory.
+#[derive(Debug, Clone, Default)]
+struct Way {
+    /// It has a final slash.
+    path: Path,
+    /// The ids of the directories in the path, the highest first.
+    ids: Vec<u64>,
+}
+
+/// The paths of directories.
 #[derive(Debug, Default)]
-pub struct Cache(HashMap<(u64, u64), Path>);
+pub struct Cache(HashMap<(u64, u64), Way>);
 
 impl Cache {
     /// Must follow the rename or the removal of a directory.
@@ -61,12 +70,12 @@ pub fn of(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8]) -> Result<Option<Pat
         return Ok(Some(Path::default().with_name(name)));
     }
     if let Some(known) = apply.paths.0.get(&(dir.bucket_id, dir.parent_id)) {
-        return Ok(Some(known.with_name(name)));
+        return Ok(Some(known.path.with_name(name)));
     }
     let Some(directory) = walk(apply, dir)? else {
         return Ok(None);
     };
-    let path = directory.with_name(name);
+    let path = directory.path.with_name(name);
     apply
         .paths
         .0
@@ -74,20 +83,35 @@ pub fn of(apply: &mut Apply<'_>, dir: &DirRef, name: &[u8]) -> Result<Option<Pat
     Ok(Some(path))
 }
 
+/// Like [`of`], with the ids of the directories in the path of a filesystem bucket, the highest first.
+pub(super) fn with_directories(
+    apply: &mut Apply<'_>,
+    dir: &DirRef,
+    name: &[u8],
+) -> Result<Option<(Path, Vec<u64>)>> {
+    let path = of(apply, dir, name)?;
+    let known = apply.paths.0.get(&(dir.bucket_id, dir.parent_id));
+    Ok(path.map(|path| (path, known.map(|it| it.ids.clone()).unwrap_or_default())))
+}
+
 /// Reads the ancestors of `dir`, up to one whose path is known.
-fn walk(apply: &Apply<'_>, dir: &DirRef) -> Result<Option<Path>> {
+fn walk(apply: &Apply<'_>, dir: &DirRef) -> Result<Option<Way>> {
     let (mut id, mut names) = (dir.parent_id, Vec::new());
-    let mut path = loop {
+    let mut way = loop {
         if id == dir.bucket_id {
-            break Path::default();
+            break Way::default();
         }
         if let Some(known) = apply.paths.0.get(&(dir.bucket_id, id)) {
             break known.clone();
         }
         if names.len() == MAX_DEPTH {
-            break Path {
+            let path = Path {
                 bytes: ELLIPSIS.to_vec(),
                 is_shortened: true,
+            };
+            break Way {
+                path,
+                ids: Vec::new(),
             };
         }
         apply.command.count_items_read(1);
@@ -95,9 +119,12 @@ fn walk(apply: &Apply<'_>, dir: &DirRef) -> Result<Option<Path>> {
         let Some(location) = found else {
             return Ok(None);
         };
+        names.push((id, location.name));
         id = location.parent_id;
-        names.push(location.name);
     };
-    names.iter().rev().for_each(|name| path.descend(name));
-    Ok(Some(path))
+    for (id, name) in names.iter().rev() {
+        way.path.descend(name);
+        way.ids.push(*id);
+    }
+    Ok(Some(way))
 }

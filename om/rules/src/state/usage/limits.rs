@@ -72,6 +72,8 @@ pub struct Limit {
     pub quota: Quota,
     /// The space that only the bucket's held snapshots take.
     held: Amount,
+    /// The same for the other buckets, as a part of `elsewhere`.
+    held_elsewhere: Amount,
     /// The usage of the other buckets under this quota.
     pub(super) elsewhere: Amount,
     /// The charges of orphans: in the bucket, and as a part of `elsewhere`.
@@ -89,6 +91,7 @@ impl Limit {
         }
         let used = bucket.usage_with_uploads().amount();
         self.elsewhere = self.elsewhere + used + other.held + other.unlinked;
+        self.held_elsewhere = self.held_elsewhere + other.held;
         self.unlinked_elsewhere = self.unlinked_elsewhere + other.unlinked;
         let buffered = bucket.reservations().filter(|it| it.upload == 0);
         self.reservations.extend(buffered.cloned());
@@ -98,6 +101,11 @@ impl Limit {
     /// Returns the usage beside that of the bucket's files.
     pub(crate) fn beside(&self) -> Amount {
         self.held + self.unlinked + self.elsewhere
+    }
+
+    /// Returns the part of [`beside`](Self::beside) that only held snapshots take.
+    pub(crate) fn held_in_all(&self) -> Amount {
+        self.held + self.held_elsewhere
     }
 
     /// Returns the quota that is neither used nor reserved after `growth` of the bucket.
@@ -143,6 +151,7 @@ pub fn of_bucket(rows: &impl Rows, bucket: &BucketRow) -> Result<Vec<Limit>> {
         name: bucket.name.clone(),
         quota: bucket.quota(),
         held,
+        held_elsewhere: Amount::default(),
         elsewhere: Amount::default(),
         unlinked,
         unlinked_elsewhere: Amount::default(),

@@ -7,12 +7,10 @@ use ozone_proto::settings::Undelete;
 use super::Rules;
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
-
-/// From a second to a year, in ms.
-const RETENTION: std::ops::RangeInclusive<u64> = 1000..=366 * 24 * 3_600_000;
+use crate::state::namespace::kept_files::{RETENTION_MS, losses};
 
 impl Rules for Undelete {
-    fn admit(new: Option<&Self>, bucket: &mut BucketRow, _: &mut Apply<'_>) -> Result<()> {
+    fn admit(new: Option<&Self>, bucket: &mut BucketRow, apply: &mut Apply<'_>) -> Result<()> {
         match new {
             Some(_) if bucket.id().is_gdpr() => Err(OmError::refused(
                 Status::NotSupportedOperation,
@@ -21,10 +19,11 @@ impl Rules for Undelete {
                     bucket.name
                 ),
             )),
-            Some(it) if !RETENTION.contains(&it.retention_ms) => Err(refuse::invalid(
+            Some(it) if !RETENTION_MS.contains(&it.retention_ms) => Err(refuse::invalid(
                 "a bucket keeps deleted files for 1s to 366d: choose a time in that range",
             )),
-            _ => Ok(()),
+            Some(_) => Ok(()),
+            None => losses::forget(apply, bucket.id()),
         }
     }
 }

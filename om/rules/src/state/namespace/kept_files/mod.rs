@@ -5,6 +5,8 @@
 //!
 //! Invariant: the inode of an entry has a name or is such an orphan, and each such orphan has an entry.
 
+pub mod losses;
+pub mod space;
 pub mod surplus;
 
 use ozone_proto::ids::ObjectId;
@@ -24,6 +26,8 @@ use crate::tables;
 
 /// Most entries of one path.
 pub const MAX_PER_PATH: usize = 4;
+/// A bucket keeps files from a second to a year.
+pub const RETENTION_MS: std::ops::RangeInclusive<u64> = 1000..=366 * 24 * 3_600_000;
 
 /// How a name goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,26 +110,48 @@ fn find_origin(apply: &Apply<'_>, dir: &DirRef) -> Result<Option<Origin>> {
 fn new_entry(
     apply: &mut Apply<'_>,
     (dir, name): (&DirRef, &[u8]),
-    id: ObjectId,
+    row: &InodeRow,
 ) -> Result<Option<(Vec<u8>, KeptFileRow)>> {
     let Some(Origin { tree, entry }) = origin(apply, dir)? else {
         return Ok(None);
     };
-    let path = match tree {
-        Some(above) => (above.len() < paths::MAX_BYTES).then(|| [&above[..], b"/", name].concat()),
-        None => paths::of(apply, dir, name)?
-            .filter(|it| !it.is_shortened)
-            .map(|it| it.bytes),
+    let (path, mut markers) = match tree {
+        Some(above) => {
+            // The entry of a directory from before layout 19 does not list its own directories.
+            let depth = above.iter().filter(|it| **it == b'/').count();
+            let markers = match entry.markers.len() == depth {
+                true => [&entry.markers[..], &[dir.parent_id]].concat(),
+                false => Vec::new(),
+            };
+            let path = paths::Path {
+                bytes: [&above[..], b"/", name].concat(),
+                is_shortened: above.len() >= paths::MAX_BYTES,
+            };
+            (path, markers)
+        }
+        None => match paths::with_directories(apply, dir, name)? {
+            Some(found) => found,
+            None => return Ok(None),
+        },
     };
+    if path.is_shortened {
+        let lost = losses::one(path.bytes, entry.deleted_ms, row.owner.clone());
+        losses::add(apply, dir, vec![lost])?;
+        return Ok(None);
+    }
+    if !apply.command.layout.has(Feature::KeptAncestors) {
+        markers.clear();
+    }
     let entry = KeptFileRow {
-        object_id: id.0,
+        object_id: row.object_id,
         parent_id: dir.parent_id,
         deleted_ms: entry.deleted_ms,
         user: entry.user,
         scopes: entry.scopes,
+        markers,
         ..Default::default()
     };
-    Ok(path.map(|path| (path, entry)))
+    Ok(Some((path.bytes, entry)))
 }
 
 /// Whether the operation keeps the files that it removes from `dir`.
@@ -145,7 +171,7 @@ pub fn add(
     if is_replaced && row.size == 0 {
         return Ok(false);
     }
-    let Some((path, mut entry)) = new_entry(apply, (dir, name), row.id())? else {
+    let Some((path, mut entry)) = new_entry(apply, (dir, name), row)? else {
         return Ok(false);
     };
     entry.is_replaced = is_replaced;
@@ -188,7 +214,7 @@ pub fn add_directory(
     row: &InodeRow,
     has_entries: impl FnOnce(&Apply<'_>) -> Result<bool>,
 ) -> Result<()> {
-    if let Some((path, mut entry)) = new_entry(apply, (dir, name), row.id())? {
+    if let Some((path, mut entry)) = new_entry(apply, (dir, name), row)? {
         let location = super::directory_location(apply, dir.volume(), dir.bucket(), row.id())?;
         entry.had_entries = has_entries(apply)?;
         (entry.directory, entry.quota) = (Some(row.clone()), location.and_then(|it| it.quota));
@@ -292,7 +318,11 @@ fn remove(
     for age in age_keys(key, entry) {
         apply.delete(tables::KEPT_AGE, &age);
     }
-    kept::remove_name(apply, root, &entry.scopes)
+    kept::remove_name(apply, root, &entry.scopes)?;
+    match kept::of_bucket(apply, key.bucket)?.names {
+        0 => losses::forget(apply, key.bucket),
+        _ => Ok(()),
+    }
 }
 
 /// Removes the entry of a file that has no other name, and returns its inode. The caller must give that a name.

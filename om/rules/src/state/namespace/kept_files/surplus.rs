@@ -4,9 +4,12 @@ use std::time::Duration;
 
 use ozone_kv::{EncodeKey, KeyCodec};
 use ozone_proto::ids::{ObjectId, VolumeId};
-use ozone_proto::namespace::{Amount, BucketRow, DirRef, DropKeptFiles, GaveWay, Shortage};
+use ozone_proto::namespace::{
+    Amount, BucketRow, DirRef, DropKeptFiles, GaveWay, OrphanRow, Shortage,
+};
 use ozone_tables::{FileId, InodeKey, KeptAgeKey, KeptFileKey, KeptUsageKey};
 
+use super::losses;
 use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::namespace;
@@ -63,11 +66,13 @@ pub fn expired(
 }
 
 /// Returns a page of the oldest entries of the `scopes` that free `excess`, and the amount that they free.
+/// `space_of` returns the space that the end of one further file frees.
 pub fn oldest(
     rows: &impl Rows,
     scopes: &[FileId],
     excess: Amount,
     shortage: Shortage,
+    mut space_of: impl FnMut(&OrphanRow) -> Result<u64>,
 ) -> Result<(DropKeptFiles, Amount)> {
     let mut all = Vec::new();
     for scope in scopes {
@@ -84,7 +89,7 @@ pub fn oldest(
         if let Some((entry, root)) = entry.zip(root_of(rows, age.scope)?) {
             let orphan =
                 tables::ORPHAN.get(rows, &InodeKey::of(&root, ObjectId(entry.object_id)))?;
-            let space = orphan.as_ref().map_or(0, kept::space_of);
+            let space = orphan.as_ref().map_or(Ok(0), &mut space_of)?;
             freed = freed + Amount { space, names: 1 };
             keys.push(key);
         }
@@ -116,7 +121,9 @@ pub fn beyond_limits(
                 Some(user) => users::charged(rows, &user)?.iter().map(scope_of).collect(),
                 None => vec![scope],
             };
-            let free = limit.quota.free(bucket.usage().amount() + limit.beside());
+            // A held snapshot may have the kept files too, and their end would not free its space.
+            let used = bucket.usage().amount() + limit.beside() - limit.held_in_all();
+            let free = limit.quota.free(used);
             bounds.push((scopes, free, Shortage::Quota));
         }
     } else if let Some(row) =
@@ -136,7 +143,9 @@ pub fn beyond_limits(
             taken = taken + kept::below(rows, scope.bucket, scope.object.0)?;
         }
         if !free.covers(taken) {
-            return Ok(Some(oldest(rows, &scopes, taken - free, shortage)?.0));
+            let charged = |orphan: &OrphanRow| Ok(kept::space_of(orphan));
+            let (page, _) = oldest(rows, &scopes, taken - free, shortage, charged)?;
+            return Ok(Some(page));
         }
     }
     Ok(None)
@@ -154,11 +163,19 @@ pub fn remove(apply: &mut Apply<'_>, request: &DropKeptFiles) -> Result<()> {
             continue;
         };
         let before = kept::of_bucket(apply, id)?.names;
-        keys.iter()
-            .try_for_each(|key| super::purge(apply, &root, key))?;
-        let count = before - kept::of_bucket(apply, id)?.names;
-        if count > 0 && request.shortage() != Shortage::None {
-            record(apply, &root, count, request.shortage())?;
+        let mut lost = Vec::new();
+        for key in keys {
+            lost.extend(losses::of_entry(apply, &root, key)?);
+            super::purge(apply, &root, key)?;
+        }
+        let left = kept::of_bucket(apply, id)?.names;
+        let is_early = request.shortage() != Shortage::None;
+        // A deletion that is still running can lose all its first names to a shortage.
+        if is_early || left > 0 {
+            losses::add(apply, &root, lost)?;
+        }
+        if is_early && left < before {
+            record(apply, &root, before - left, request.shortage())?;
         }
     }
     Ok(())

@@ -28,6 +28,7 @@ pub(super) fn create(
         gdpr: false,
         replication: source.replication,
         ssd: source.ssd,
+        default_undelete: false,
         quota_bytes: quota(request.quota_bytes, source.quota_bytes),
         quota_namespace: quota(request.quota_namespace, source.quota_namespace),
     };
