@@ -53,6 +53,12 @@ def sendfile_splice_and_copy_file_range_stop_at_the_old_size(fs, file):
     return counts == (0, 0, 0) and os.pread(file, 1, 4096) == b"b"
 
 @case
+def syncfs_succeeds_without_a_request(fs, file):
+    # Only from Linux 7.4 on can a server of root ask for it, with FUSE_HAS_SYNCFS.
+    os.pwrite(file, b"x", 0)
+    return not sent(fs, lambda: libc.syncfs(file))
+
+@case
 def rwf_append_looks_like_a_write_at_an_offset(fs, file):
     os.pwritev(file, [b"x"], 0, os.RWF_APPEND)
     os.pwrite(file, b"x", 4096)

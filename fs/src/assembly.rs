@@ -18,6 +18,7 @@ use crate::cache::leases::Leases;
 use crate::cache::listing::positions::Positions;
 use crate::cache::snapshot_inodes::SnapshotInodes;
 use crate::coherence::orphans::{OrphanQueue, OrphanReleaser};
+use crate::coherence::page_lease::PageLease;
 use crate::coherence::recalls::Recalls;
 use crate::coherence::renewal::LeaseRenewer;
 use crate::coherence::revoke::Revoker;
@@ -179,7 +180,7 @@ impl Base {
             inodes,
             snapshot_inodes: Arc::new(SnapshotInodes::new(ledger.clone())),
             neighbours: Arc::new(Neighbours::new(&Handle::current())),
-            handles: Arc::new(HandleTable::new(settings.direct_io, ledger.clone())),
+            handles: Arc::new(HandleTable::new(&settings)),
             positions: Arc::new(Positions::new(ledger.clone())),
             dirty,
             sessions: Arc::new(sessions),
@@ -528,6 +529,7 @@ pub(crate) fn spawn_tasks(
         &revoker,
         &recalls,
         orphans,
+        page_lease(base, metadata),
         &base.clock,
     );
     let (tasks, stop) = (&base.tasks, || base.stop.subscribe());
@@ -544,6 +546,17 @@ pub(crate) fn spawn_tasks(
     tasks.spawn("reservations", reservations.run(stop()));
     close_session_after_panic(base);
     renewer
+}
+
+fn page_lease(base: &Base, metadata: &Metadata) -> PageLease {
+    PageLease {
+        leases: base.leases.clone(),
+        handles: base.handles.clone(),
+        invalidator: metadata.invalidator.clone(),
+        ledger: base.settings.ledger.clone(),
+        clock: base.clock.clone(),
+        tasks: base.tasks.clone(),
+    }
 }
 
 /// A failed mount answers no recall. The end of its session frees its locks and delegations for other clients.

@@ -3,10 +3,15 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use ozone_client::proto::{CallTimes, MountCounts};
+use ozone_client::model::grants::{MAX_RECOVERED_PATH_BYTES, MAX_RECOVERED_PATHS};
+use ozone_client::proto::{CallTimes, MountCounts, RecoveredFiles};
 use ozone_common::metric::{self, LATENCY_BOUNDS, MOUNT_CALLS, ProcessUsage};
+use parking_lot::Mutex;
+
+/// The doctor names recovered files until this long after the last one.
+const RECOVERED_TIME: Duration = Duration::from_hours(24);
 
 struct Times {
     counts: [AtomicU64; LATENCY_BOUNDS.len() + 1],
@@ -22,6 +27,8 @@ static CALLS: [Times; MOUNT_CALLS.len()] = [const {
 static READ_BYTES: AtomicU64 = AtomicU64::new(0);
 static WRITTEN_BYTES: AtomicU64 = AtomicU64::new(0);
 static DIRTY_BYTES: AtomicU64 = AtomicU64::new(0);
+/// With the time of the last one.
+static RECOVERED: Mutex<Option<(RecoveredFiles, Instant)>> = Mutex::new(None);
 static OWNS_PROCESS: AtomicBool = AtomicBool::new(false);
 
 /// Counts a FUSE request.
@@ -30,7 +37,7 @@ pub(crate) fn add_call(op: &str, took: Duration) {
     let times = match op {
         "read" => read,
         "write" | "copy_file_range" => write,
-        "flush" | "fsync" | "fsyncdir" => sync,
+        "flush" | "fsync" | "fsyncdir" | "syncfs" => sync,
         // A lock waits for another program.
         "setlk" => return,
         _ => metadata,
@@ -53,6 +60,24 @@ pub(crate) fn set_dirty(bytes: usize) {
     DIRTY_BYTES.store(bytes as u64, Relaxed);
 }
 
+/// Counts a file that holds the data of a change that could not be sent.
+pub(crate) fn add_recovered(mut path: String) {
+    let mut recovered = RECOVERED.lock();
+    let mut files = recovered.take().map(|it| it.0).unwrap_or_default();
+    files.count += 1;
+    if files.paths.len() < MAX_RECOVERED_PATHS {
+        path.truncate(path.floor_char_boundary(MAX_RECOVERED_PATH_BYTES));
+        files.paths.push(path);
+    }
+    *recovered = Some((files, Instant::now()));
+}
+
+fn recovered() -> Option<RecoveredFiles> {
+    let mut recovered = RECOVERED.lock();
+    recovered.take_if(|(_, last)| last.elapsed() >= RECOVERED_TIME);
+    recovered.as_ref().map(|it| it.0.clone())
+}
+
 /// Reports the CPU time and the memory of this process as those of the mount.
 pub(crate) fn include_process() {
     OWNS_PROCESS.store(true, Relaxed);
@@ -72,5 +97,6 @@ pub(crate) fn report() -> MountCounts {
         dirty_bytes: DIRTY_BYTES.load(Relaxed),
         cpu_ms: process.cpu.as_millis() as u64,
         memory_bytes: process.memory_bytes,
+        recovered: recovered(),
     }
 }

@@ -42,4 +42,5 @@ pub use mount::identity::{fixed_traits, new_ledger};
 pub use mount::options::{MountOptions, SUPPORTED_OPTIONS};
 pub use mount::remount::remount;
 pub use mount::takeover::{check_cluster, take_over};
+pub use mount::watchdog::watch_servers;
 pub use mount::{MountError, MountedFs, check, mount, reaper};

@@ -28,6 +28,8 @@ pub(crate) struct Settings {
     pub(crate) relatime: bool,
     /// Whether all handles bypass the page cache.
     pub(crate) direct_io: bool,
+    /// Whether the kernel can turn a write through its page cache into zeros.
+    pub(crate) kernel_clears_writes: bool,
     /// Whether mkdir and rmdir in `.snapshot` fail.
     pub(crate) read_only_snapshots: bool,
     /// Receives the state that the next server needs.

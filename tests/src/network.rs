@@ -205,9 +205,13 @@ impl Network {
         ));
     }
 
-    /// Delivers or silently drops the packets between two hosts.
+    /// Delivers or silently drops the packets between two hosts, or between a host and the [`HUB`].
     pub fn set_linked(&self, one: usize, other: usize, linked: bool) {
-        for (from, to) in [(one, other), (other, one)] {
+        // The packets of the hub still arrive, but get no answer.
+        for (from, to) in [(one, other), (other, one)]
+            .into_iter()
+            .filter(|it| it.0 != HUB)
+        {
             self.on(from, || {
                 ip(&neighbour(
                     self.subnet,

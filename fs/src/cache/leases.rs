@@ -26,6 +26,8 @@ pub(crate) struct Leases {
     generation: AtomicU64,
     /// Expiry time, in monotonic nanoseconds.
     until: AtomicU64,
+    /// The same for the last renewal that has brought a lease. The OM counts its wait for open files from that one.
+    granted_until: AtomicU64,
     /// Number of changes by this mount whose outcome is unknown.
     suspended: AtomicU64,
     /// The epoch of the last change of the rules of any bucket.
@@ -47,6 +49,7 @@ impl Leases {
             epoch: AtomicU64::new(0),
             generation: AtomicU64::new(1),
             until: AtomicU64::new(0),
+            granted_until: AtomicU64::new(0),
             suspended: AtomicU64::new(0),
             rules_changed: AtomicU64::new(0),
             snapshot_names_ended: AtomicU64::new(0),
@@ -166,8 +169,17 @@ impl Leases {
 
     /// Extends the leases to `until`. Never shortens them.
     pub(crate) fn renewed(&self, until: Duration) {
+        let is_granted = until > self.now();
         let until = u64::try_from(until.as_nanos()).unwrap_or(u64::MAX);
         self.until.fetch_max(until, Ordering::AcqRel);
+        if is_granted {
+            self.granted_until.fetch_max(until, Ordering::AcqRel);
+        }
+    }
+
+    /// Returns the end of the last lease that has been valid.
+    pub(crate) fn last_end(&self) -> Duration {
+        Duration::from_nanos(self.granted_until.load(Ordering::Acquire))
     }
 
     /// Voids all leases granted or requested so far.

@@ -221,6 +221,8 @@ impl Committer {
         };
         self.queue.drain().await?;
         let found = match change.fencing_token {
+            // The OM has refused a late commit of the same data meanwhile.
+            Some(_) if inode.data().buffer.lock().is_lost() => return Err(Errno::EIO.into()),
             // A recall waits for it, so it must wait for no rename. The OM finds a moved file by its id.
             Some(_) => call(inode.reference()).await?,
             None => self.requests.call_with_location(inode, call).await?,

@@ -41,7 +41,7 @@ impl From<(&'static str, u64)> for Call {
             "read" => Kind::Read,
             "getattr" | "statx" | "statfs" | "access" | "readlink" | "getxattr" | "listxattr"
             | "lseek" | "getlk" | "open" | "opendir" | "releasedir" => Kind::Query,
-            "lookup" | "readdir" | "readdirplus" | "fsync" | "fsyncdir" => Kind::Ordered,
+            "lookup" | "readdir" | "readdirplus" | "fsync" | "fsyncdir" | "syncfs" => Kind::Ordered,
             "release" => Kind::Release,
             _ => Kind::Change,
         };

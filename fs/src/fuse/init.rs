@@ -111,6 +111,7 @@ pub(super) fn negotiate(vfs: &Vfs, config: &mut KernelConfig) -> io::Result<()> 
         InitFlags::FUSE_DO_READDIRPLUS,
         InitFlags::FUSE_READDIRPLUS_AUTO,
         InitFlags::FUSE_CACHE_SYMLINKS,
+        InitFlags::FUSE_HAS_SYNCFS,
     ];
     // With the first, the kernel would check permissions. With the others, it would cache the names of a listing.
     let by_kernel = InitFlags::FUSE_POSIX_ACL

@@ -11,6 +11,7 @@ use nix::libc;
 use crate::fuse::notify_threads::NotifyThreads;
 use crate::fuse::old_kernel;
 use crate::host::inner_mounts;
+use crate::host::kernel_faults::Release;
 use crate::kernel::{KernelCache, NodeIds, Stale};
 
 /// `FUSE_NOTIFY_INVAL_INODE` of the kernel's fuse.h.
@@ -46,13 +47,12 @@ impl Kernel {
         device: Option<String>,
         nodes: NodeIds,
     ) -> Self {
-        let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         Self {
             notifier,
             nodes,
             notify_threads: Arc::new(notify_threads),
             device,
-            invalidates_negative_entries: invalidates_negative_entries(&release),
+            invalidates_negative_entries: !Release::running().keeps_negative_entries(),
         }
     }
 
@@ -63,15 +63,6 @@ impl Kernel {
             ..self.clone()
         }
     }
-}
-
-/// In Linux 6.19 to 7.1, `INVAL_ENTRY` can leave negative entries (commit c9ba789dad15, reverted by c12bbaf7c2d1).
-fn invalidates_negative_entries(release: &str) -> bool {
-    let mut numbers = release
-        .split(|c: char| !c.is_ascii_digit())
-        .map_while(|n| n.parse::<u32>().ok());
-    let version = numbers.next().zip(numbers.next());
-    version.is_some_and(|version| !((6, 19)..=(7, 1)).contains(&version))
 }
 
 impl KernelCache for Kernel {
@@ -155,6 +146,17 @@ impl KernelCache for Kernel {
             tracing::debug!(%error, "cannot store a file in the page cache");
         }
     }
+}
+
+/// Drops the pages of `files` without a server. Blocks while one of those pages waits for a server.
+pub(crate) fn drop_pages(
+    device: &File,
+    nodes: NodeIds,
+    files: impl IntoIterator<Item = u64>,
+) -> io::Result<()> {
+    let job = |ino| move |device: &File| send_invalidation(device, nodes, &Stale::Inode(ino));
+    let outcomes = NotifyThreads::start(device)?.run_all(files.into_iter().map(job));
+    outcomes.into_iter().collect()
 }
 
 /// Has the kernel repeat the requests that were read and have no reply. Their reader must be dead.
@@ -243,17 +245,4 @@ fn send(mut device: &File, code: i32, parts: &[&[u8]]) -> io::Result<()> {
         .map(IoSlice::new)
         .collect();
     device.write_vectored(&slices).map(drop)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn negative_entries_are_cached_only_on_kernels_that_invalidate_them() {
-        let good = ["5.15.0-91-generic", "6.18.3\n", "7.2-rc1"];
-        assert!(good.into_iter().all(invalidates_negative_entries));
-        let bad = ["6.19.0", "7.0.4-arch1", "7.1.9", ""];
-        assert!(!bad.into_iter().any(invalidates_negative_entries));
-    }
 }

@@ -548,6 +548,12 @@ impl Filesystem for Fuse {
         self.run(req, ("fsyncdir", ino.0), reply, work, done);
     }
 
+    fn syncfs(&self, req: &Request, ino: INodeNo, reply: ReplyEmpty) {
+        let vfs = self.vfs.get();
+        let work = async move { vfs.sync_fs().await };
+        self.run(req, ("syncfs", ino.0), reply, work, done);
+    }
+
     fn access(&self, req: &Request, ino: INodeNo, mask: fuser::AccessFlags, reply: ReplyEmpty) {
         let (vfs, caller) = (self.vfs.get(), caller_of(req));
         let work = async move { vfs.access(&caller, vfs.ino(ino.0), mask.bits()).await };

@@ -38,6 +38,7 @@ pub(super) fn decode(
         length: data.len(),
         kill_privileges: write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID),
         append: flags.0 & nix::libc::O_APPEND != 0 && !from_mapping,
+        has_further_part: false,
         durable: flags.0 & nix::libc::O_DSYNC != 0,
         unbuffered: flags.0 & nix::libc::O_DIRECT != 0,
         from_mapping,
@@ -104,8 +105,12 @@ impl Fuse {
             .as_ref()
             .filter(|_| is_plain)
             .and_then(|it| it.try_append_turn(part));
+        // Only a direct write names its owner. The parts of a cached one end at pages.
+        let vectored = appended
+            .clone()
+            .filter(|it| write.lock_owner.is_some() && it.may_have_further_part(write.length));
         let waits_at = appended.filter(|_| turn.is_none());
-        let admitted = match is_plain && waits_at.is_none() {
+        let admitted = match is_plain && waits_at.is_none() && vectored.is_none() {
             true => vfs.admit_write(write),
             false => Ok(None),
         };
@@ -139,7 +144,15 @@ impl Fuse {
                 Some(inode) => Some(inode.append_turn(part).await?),
                 None => turn,
             };
-            vfs.write(&caller, write, data).await
+            let Some(file) = vectored else {
+                return vfs.write(&caller, write, data).await;
+            };
+            let write = Write {
+                has_further_part: file.has_further_part(caller.pid, write.length).await,
+                ..write
+            };
+            let written = vfs.write(&caller, write, data).await;
+            written.inspect_err(|_| file.end_vector_append())
         };
         self.run(req, call, reply, work, respond);
     }

@@ -8,9 +8,10 @@ use std::fs;
 use std::io::Read;
 use std::num::NonZeroU32;
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileExt;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::libc;
 use ozone_macros::boxed_async;
@@ -32,6 +33,9 @@ const USUAL_DESCRIPTORS: usize = 1024;
 const MAX_GENERATIONS: usize = 256;
 /// Deadline: ends a wait for a lock that the caller itself may hold, during exec.
 const PROC_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Deadline: a thread that has sent a request sleeps within this time, unless the request is asynchronous.
+const SLEEP_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// `NSpid` has one number for each namespace from that of `/proc` down to that of the process.
 static IS_PROC_OURS: LazyLock<bool> = LazyLock::new(|| {
@@ -176,6 +180,42 @@ pub(crate) async fn files_with_stores(
     };
     let found = tokio::time::timeout(PROC_TIMEOUT, tokio::task::spawn_blocking(find)).await;
     Some(found.ok()?.ok()?.unwrap_or_default())
+}
+
+/// Returns the length of all buffers of the `writev` in which the thread waits for a reply. Returns `None` for another call,
+/// and if this process may not inspect the thread.
+pub(crate) async fn vector_write_length(thread: Option<NonZeroU32>) -> Option<u64> {
+    const CALLS: [libc::c_long; 3] = [libc::SYS_writev, libc::SYS_pwritev, libc::SYS_pwritev2];
+    const WORD: usize = size_of::<usize>();
+    let thread = thread.filter(|it| it.get() < PID_MAX_LIMIT)?;
+    let find = move || {
+        let (number, began) = (number_in_proc(thread)?, Instant::now());
+        // The kernel shows the call only once the thread has gone to sleep.
+        let call = loop {
+            let call = read(&format!("/proc/{number}/syscall"))?;
+            if !call.starts_with("running") || began.elapsed() > SLEEP_TIMEOUT {
+                break call;
+            }
+            std::thread::yield_now();
+        };
+        let mut words = call.split(' ');
+        words.next()?.parse().ok().filter(|it| CALLS.contains(it))?;
+        // The descriptor comes first.
+        let mut arguments = words
+            .skip(1)
+            .map(|it| u64::from_str_radix(it.strip_prefix("0x")?, 16).ok());
+        let (address, count) = (arguments.next()??, arguments.next()??);
+        // Each `iovec` has an address and a length.
+        let mut vector = vec![0; count.min(libc::UIO_MAXIOV as u64) as usize * 2 * WORD];
+        let memory = fs::File::open(format!("/proc/{number}/mem")).ok()?;
+        memory.read_exact_at(&mut vector, address).ok()?;
+        let lengths = vector.as_chunks::<WORD>().0.iter().skip(1).step_by(2);
+        Some(lengths.fold(0, |sum: u64, it| {
+            sum.saturating_add(usize::from_ne_bytes(*it) as u64)
+        }))
+    };
+    let found = tokio::time::timeout(PROC_TIMEOUT, tokio::task::spawn_blocking(find)).await;
+    found.ok()?.ok()?
 }
 
 /// Returns the CPU time of a thread. The kernel takes no lock for this, so the call does not block.

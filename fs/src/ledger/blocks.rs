@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering, compiler_fence};
 
@@ -26,6 +27,9 @@ const LENGTH: usize = 24;
 const FIRST_DATA: usize = 32;
 const FURTHER_DATA: usize = 8;
 
+/// The offset in block 0 of a number that the guard reads while a server runs.
+const WATCHDOG: usize = FIRST_DATA + FORMAT.len();
+
 /// Block 0 holds this, and has a tag once a value could not be stored. A change of the layout needs another text.
 const FORMAT: [u8; 16] = *b"ozone ledger 1\n\0";
 /// The text while the ledger has requests that wait for locks. Release 0.5.0 then fails before it can end the mount.
@@ -44,6 +48,31 @@ pub(super) struct Blocks {
     /// The number of values by tag.
     counts: [u32; 256],
     sequence: u64,
+}
+
+/// Returns the number of [`Blocks::set_watchdog`], or 0. A server may use the file meanwhile.
+pub(super) fn read_watchdog(file: &File) -> io::Result<u64> {
+    let mut number = [0; 8];
+    file.read_exact_at(&mut number, WATCHDOG as u64)?;
+    Ok(u64::from_ne_bytes(number))
+}
+
+/// Returns the start of each value with this tag. A server may use the file meanwhile, so this follows no chain, and may
+/// return values that have just ended.
+pub(super) fn read_starts(file: &File, tag: u8) -> io::Result<Vec<Vec<u8>>> {
+    let (mut starts, mut segment) = (Vec::new(), vec![0; SEGMENT]);
+    for number in 0..file.metadata()?.len() / SEGMENT as u64 {
+        file.read_exact_at(&mut segment, number * SEGMENT as u64)?;
+        let (blocks, _) = segment.as_chunks::<BLOCK>();
+        for block in blocks.iter().filter(|block| block[TAG] == tag) {
+            let length = block[LENGTH..]
+                .first_chunk()
+                .map_or(0, |it| u64::from_ne_bytes(*it));
+            let data = &block[FIRST_DATA..];
+            starts.push(data[..length.min(data.len() as u64) as usize].to_vec());
+        }
+    }
+    Ok(starts)
 }
 
 impl Blocks {
@@ -87,6 +116,10 @@ impl Blocks {
             FORMAT
         };
         self.write(0, FIRST_DATA, &format);
+    }
+
+    pub(super) fn set_watchdog(&mut self, number: u64) {
+        self.write(0, WATCHDOG, &number.to_ne_bytes());
     }
 
     fn scan(&mut self) {

@@ -10,6 +10,7 @@ use std::fmt;
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ozone_client::DirectoryStore;
 use parking_lot::Mutex;
@@ -104,6 +105,26 @@ impl Shared {
     }
 }
 
+/// Returns the time of the last [`Ledger::set_watchdog`] of the server that uses `file`, if it has called that.
+pub(crate) fn read_watchdog(file: &File) -> io::Result<Option<Duration>> {
+    let nanos = blocks::read_watchdog(file)?;
+    Ok((nanos != 0).then(|| Duration::from_nanos(nanos)))
+}
+
+/// Returns the records of a kind while a server uses `file`. A long record has only its first fields.
+pub(crate) fn peek<M: Message + Default>(file: &File, kind: Kind) -> io::Result<Vec<M>> {
+    let decode = |start: Vec<u8>| {
+        let mut record = M::default();
+        // The fields before the cut stay.
+        let _ = record.merge(&start[..]);
+        record
+    };
+    Ok(blocks::read_starts(file, kind as u8)?
+        .into_iter()
+        .map(decode)
+        .collect())
+}
+
 /// Access to the ledger. The default, for a mount without a guard, keeps nothing.
 #[derive(Clone, Default)]
 pub(crate) struct Ledger {
@@ -144,6 +165,12 @@ impl Ledger {
     /// Makes release 0.5.0 refuse the ledger while it has requests that wait for locks.
     pub(crate) fn set_format(&self, has_waiters: bool) {
         self.with(|shared| shared.blocks.set_format(has_waiters));
+    }
+
+    /// Promises the guard to call this again before `deadline`, on the clock of leases.
+    pub(crate) fn set_watchdog(&self, deadline: Duration) {
+        let nanos = u64::try_from(deadline.as_nanos()).unwrap_or(u64::MAX);
+        self.with(|shared| shared.blocks.set_watchdog(nanos));
     }
 
     fn with<T>(&self, access: impl FnOnce(&mut Shared) -> T) -> Option<T> {

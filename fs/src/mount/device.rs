@@ -43,6 +43,8 @@ pub fn serve_device(
         let has_predecessor = ledger.count(Kind::Protocol) > 0;
         let settings = Settings {
             description: options.source.clone(),
+            // The running kernel is not the one at this device.
+            kernel_clears_writes: false,
             ..settings(&name, &options, ledger)
         };
         let mut epochs = Epochs::new(client, settings, None, options.subdir);

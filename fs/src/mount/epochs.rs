@@ -33,6 +33,15 @@ struct TreeRecord {
     root: u64,
 }
 
+/// Returns the node ids of the server that uses the `ledger`.
+pub(super) fn peek_nodes(ledger: &std::fs::File) -> std::io::Result<Option<NodeIds>> {
+    let tree = crate::ledger::peek::<TreeRecord>(ledger, Kind::Tree)?.pop();
+    Ok(tree.map(|it| NodeIds {
+        root: it.root,
+        mask: NodeMask::default().with(it.mask),
+    }))
+}
+
 /// The parts of a mount that outlast an epoch.
 pub(super) struct Epochs {
     client: Client,

@@ -11,6 +11,7 @@ pub(crate) mod remount;
 mod serve;
 pub(crate) mod takeover;
 mod unmount;
+pub(crate) mod watchdog;
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -30,6 +31,7 @@ use crate::counts;
 use crate::disk_cache::DiskCache;
 use crate::errno::FsError;
 use crate::fuse::handover::Handover;
+use crate::host::kernel_faults::Release;
 use crate::ledger::Ledger;
 use crate::mount::connection::Connection;
 use crate::mount::epochs::Epochs;
@@ -302,6 +304,7 @@ fn settings(path: &Path, options: &MountOptions, ledger: Ledger) -> Settings {
         asks_om: options.asks_om,
         relatime: options.relatime && !options.read_only,
         direct_io: options.direct_io,
+        kernel_clears_writes: Release::running().clears_cached_writes(),
         read_only_snapshots: options.read_only_snapshots,
         ledger,
     }

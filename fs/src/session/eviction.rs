@@ -1,6 +1,7 @@
-//! Drops the unsent changes after the OM has ended the session (docs/adr/0068).
+//! Ends the delegations and the locks of a session that the OM has ended, and drops the buffered writes of open files.
 //!
-//! Other clients may have used the same files and names since, so no change may reach the OM through the next session.
+//! Other clients may have used the same files and names since. So only the write-back queue reaches the OM through the next
+//! session, each change with a condition. It has all data of closed files. The descriptors of the others report their loss.
 
 use std::sync::Arc;
 
@@ -30,7 +31,7 @@ impl Eviction {
     /// Must precede the first use of the next session, and may be repeated. Flushes and batches free the memory later.
     pub(super) fn drop_unsent(&self) {
         self.leases.invalidate_all();
-        self.queue.session_expired();
+        self.queue.session_expired(self.locks.may_have_guarded());
         for file in self.inodes.open() {
             let Some(data) = file.data_if_any() else {
                 continue;
@@ -44,8 +45,15 @@ impl Eviction {
         }
         self.dirty.drain_admitted();
         for file in Vec::from_iter(self.dirty.files()) {
-            if file.data().buffer.lock().lose() {
+            let mut buffer = file.data().buffer.lock();
+            let is_lost = !buffer.is_queued() && buffer.lose();
+            drop(buffer);
+            if is_lost {
                 self.record_loss(&file);
+                if !file.is_open() {
+                    // Its program may have removed another copy since.
+                    self.queue.cancel_dependent_parts();
+                }
             }
         }
         for file in self.dirty.drafts() {

@@ -144,7 +144,7 @@ impl Sessions {
         }
         tracing::warn!(
             session = session.id(),
-            "the OM has ended the session: unsent changes and locks are lost, and a new session begins"
+            "the OM has ended the session: locks and the unsent writes of open files are lost, and a new session begins"
         );
         self.eviction.drop_unsent();
         let session = Box::pin(session.resume(&self.description)).await?;

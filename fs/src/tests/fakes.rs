@@ -21,6 +21,8 @@ use crate::wire::{
 pub(super) struct FakeOm {
     /// The accepted changes, in order.
     pub(super) changes: Mutex<Vec<Change>>,
+    /// The parts of all late batches.
+    pub(super) late_parts: Mutex<Vec<BatchPart>>,
     /// Fails the next change.
     pub(super) refusal: Mutex<Option<Status>>,
     /// The ids of the released files.
@@ -81,7 +83,12 @@ impl FakeOm {
                 }
                 Response::GetExtents(self.content.lock().clone())
             }
-            Request::Batch(batch) => Response::Batch(self.batch(batch.parts)),
+            Request::Batch(batch) => {
+                if batch.is_late {
+                    self.late_parts.lock().extend(batch.parts.clone());
+                }
+                Response::Batch(self.batch(batch.parts))
+            }
             _ => return Err(Status::InvalidRequest),
         })
     }

@@ -47,6 +47,7 @@ impl OpenFile {
             offset: 0,
             length,
             append: false,
+            has_further_part: false,
             kill_privileges: false,
             durable: false,
             unbuffered: false,

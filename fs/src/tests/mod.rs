@@ -74,6 +74,7 @@ impl Fixture {
             asks_om: false,
             relatime: false,
             direct_io: false,
+            kernel_clears_writes: false,
             read_only_snapshots: false,
             ledger,
         };

@@ -179,13 +179,15 @@ async fn a_new_session_has_neither_the_leases_nor_the_delegation() {
 }
 
 #[tokio::test]
-async fn the_queue_of_an_evicted_session_is_rolled_back_and_never_sent() {
+async fn the_queue_of_an_evicted_session_is_sent_with_conditions_in_the_next() {
     let it = Fixture::new().await;
     it.delegate_bucket();
     create(&it).await.unwrap();
     assert!(unlink_file(&it).await);
     it.base.sessions.close().await;
     it.base.queue.drain().await.unwrap();
-    assert!(it.om.changes.lock().is_empty());
-    assert_eq!(it.base.losses.count(), 2);
+    let late = it.om.late_parts.lock();
+    assert!(matches!(late[0].change, Some(Change::Create(_))));
+    assert_eq!(late[1].precondition.unwrap().content_token, 0);
+    assert_eq!((late.len(), it.base.losses.count()), (2, 0));
 }

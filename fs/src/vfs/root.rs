@@ -94,6 +94,11 @@ impl Vfs {
         Err(Errno::ESTALE.into())
     }
 
+    /// Commits all buffered changes of the mount, for syncfs(2) and sync(2).
+    pub(crate) async fn sync_fs(&self) -> Result<()> {
+        self.syncer.sync_fs().await
+    }
+
     /// [`Vfs::fsync_dir`] for the kernel. On the root, commits all buffered changes of the mount.
     pub(crate) async fn fsync_dir_node(&self, node: u64, handle: u64) -> Result<()> {
         if node != ROOT {

@@ -19,6 +19,7 @@ pub(crate) struct Syncer {
     losses_before: OnceLock<u64>,
     /// The same at the last fsync of the mount's root.
     losses_reported: AtomicU64,
+    losses_at_syncfs: AtomicU64,
     queue: Arc<WriteBackQueue>,
     timeouts: Arc<Timeouts>,
     losses: Arc<Losses>,
@@ -38,6 +39,7 @@ impl Syncer {
         Arc::new(Self {
             losses_before: OnceLock::default(),
             losses_reported: AtomicU64::default(),
+            losses_at_syncfs: AtomicU64::default(),
             queue: queue.clone(),
             timeouts: timeouts.clone(),
             losses: losses.clone(),
@@ -63,12 +65,23 @@ impl Syncer {
         sent.is_ok() && losses() == before
     }
 
-    /// Commits all changes while the mount keeps running. Substitutes for sync(2), which the kernel does not forward.
-    /// Fails with EIO if a change was lost since the last call.
+    /// Commits all changes while the mount keeps running. Fails with EIO if a change was lost since the last call.
     pub(super) async fn sync_all(&self) -> Result<()> {
         self.commit_all().await?;
+        self.report_losses(&self.losses_reported)
+    }
+
+    /// Like [`Self::sync_all`], for syncfs(2). The kernel sends the same request for the sync(2) of any user, and discards that
+    /// result. So this publishes no object that is still open, and leaves the losses to `sync_all` too.
+    pub(super) async fn sync_fs(&self) -> Result<()> {
+        self.flusher.flush_all().await;
+        self.queue.drain().await?;
+        self.report_losses(&self.losses_at_syncfs)
+    }
+
+    fn report_losses(&self, reported: &AtomicU64) -> Result<()> {
         let losses = self.losses.count();
-        match self.losses_reported.swap(losses, Ordering::Relaxed) == losses {
+        match reported.swap(losses, Ordering::Relaxed) == losses {
             true => Ok(()),
             false => Err(Errno::EIO.into()),
         }

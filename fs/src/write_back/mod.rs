@@ -8,5 +8,6 @@ pub(crate) mod local_opens;
 pub(crate) mod metadata;
 pub(crate) mod quota_modes;
 pub(crate) mod quotas;
+pub(crate) mod recovery;
 pub(crate) mod releases;
 pub(crate) mod write_delegation;

@@ -90,7 +90,11 @@ impl WriteDelegations {
         is_safe: impl FnOnce() -> bool,
     ) -> Option<Admission<'_>> {
         let admission = self.dirty.admit();
-        if self.dirty.is_closed() || inode.data().buffer.lock().is_lost() {
+        // A new write must not join the buffer of a late change, whose condition it would lack.
+        if self.dirty.is_closed()
+            || self.queue.has_late_parts()
+            || inode.data().buffer.lock().is_lost()
+        {
             return None;
         }
         let leased = self.may_buffer(inode, &bytes_for(inode, write));

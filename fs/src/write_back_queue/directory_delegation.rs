@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ozone_macros::boxed_async;
@@ -40,7 +41,7 @@ pub(super) struct Delegations {
     linked: HashMap<u64, Vec<u64>>,
     /// Epoch of the last recall. Grants that were requested before it are void.
     recalled_at: u64,
-    /// Epoch of the end of the last session. Parts from before it must not be sent.
+    /// Epoch of the end of the last session. No delegation covers the parts from before it.
     expired_at: u64,
     /// The files with a row delegation (docs/adr/0029), each with the epoch of its create.
     rows: HashMap<u64, u64>,
@@ -273,8 +274,8 @@ impl WriteBackQueue {
     }
 
     /// Drops all delegations and reserved ids, which end with the session. Nothing is queued until the parts that remain
-    /// are rolled back.
-    pub(crate) fn session_expired(&self) {
+    /// are settled. `had_lock` tells whether they may have relied on a lock of that session.
+    pub(crate) fn session_expired(&self, had_lock: bool) {
         let (mut state, now) = (self.state.lock(), self.leases.next_epoch());
         state.delegations = Delegations {
             recalled_at: now,
@@ -283,10 +284,14 @@ impl WriteBackQueue {
             ..Delegations::default()
         };
         (state.ids, state.last_cancelled, state.due) = (0..0, state.added, state.added);
+        let has_parts = state.settled < state.added;
+        state.last_late = state.added;
+        state.has_lost_lock |= had_lock && has_parts;
+        self.has_late_parts.store(has_parts, Ordering::Release);
         self.due.notify_one();
     }
 
-    /// Whether the part has ended with its session.
+    /// Whether the part was queued in an earlier session.
     pub(crate) fn has_expired(&self, part: &Part) -> bool {
         part.queued_at.epoch < self.state.lock().delegations.expired_at
     }

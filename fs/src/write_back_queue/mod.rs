@@ -17,6 +17,7 @@ pub(crate) mod upload;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ozone_client::timesheet::Timesheet;
@@ -73,6 +74,9 @@ struct State {
     settled: u64,
     /// Sequence number of the last part that was cancelled.
     last_cancelled: u64,
+    /// Sequence number of the last part of an earlier session, and whether those parts may have relied on a lock.
+    last_late: u64,
+    has_lost_lock: bool,
     /// Sequence number of the last urgent part, and the time at which it becomes due.
     urgent: (u64, Duration),
     sharing: Sharing,
@@ -126,6 +130,8 @@ pub(crate) struct WriteBackQueue {
     leases: Arc<Leases>,
     ledger: Ledger,
     state: Mutex<State>,
+    /// Whether `last_late` is not settled. Each write asks, so this needs no mutex.
+    has_late_parts: AtomicBool,
     progress: watch::Sender<Progress>,
     /// Wakes the task that sends batches.
     due: Notify,
@@ -137,6 +143,7 @@ pub(crate) struct WriteBackQueue {
 pub(crate) struct QueueGuard<'a> {
     state: &'a mut State,
     ledger: &'a Ledger,
+    session: u64,
     /// Whether delegations that are being returned still count.
     is_content: bool,
     now: Duration,
@@ -158,6 +165,7 @@ impl QueueGuard<'_> {
             let (number, settled) = (self.state.added + 1, self.state.settled);
             self.state.sharing.arrive(uid, number, settled, self.now);
         }
+        part.record_basis(self.session);
         part.write_record(self.ledger);
         self.append(part);
     }
@@ -207,6 +215,7 @@ impl WriteBackQueue {
             leases,
             ledger,
             state: Mutex::default(),
+            has_late_parts: AtomicBool::new(false),
             progress: watch::Sender::default(),
             due: Notify::new(),
             sender: Timesheet::default(),
@@ -264,6 +273,7 @@ impl WriteBackQueue {
         let result = enqueue(&mut QueueGuard {
             state: &mut state,
             ledger: &self.ledger,
+            session: self.leases.session(),
             is_content,
             now,
         });
@@ -362,13 +372,23 @@ impl WriteBackQueue {
         }
     }
 
+    /// Whether changes of an earlier session are still queued.
+    pub(crate) fn has_late_parts(&self) -> bool {
+        self.has_late_parts.load(Ordering::Acquire)
+    }
+
+    /// Whether those changes may be sent. A lock can guard any file, and its next holder has relied on their absence.
+    pub(crate) fn may_send_late(&self) -> bool {
+        !self.state.lock().has_lost_lock
+    }
+
     /// Cancels the queued removals after an earlier change was lost. Nothing more is queued until they
     /// are rolled back, because it could build on them.
     pub(crate) fn cancel_dependent_parts(&self) {
         let state = &mut *self.state.lock();
         for QueuedPart { part, number, .. } in &mut state.parts {
             if part.is_unsafe_after_loss() {
-                (part.cancelled, state.last_cancelled) = (true, *number);
+                (part.cancelled, state.last_cancelled) = (true, state.last_cancelled.max(*number));
                 part.write_record(&self.ledger);
             }
         }
@@ -461,6 +481,10 @@ impl WriteBackQueue {
         };
         state.assert_sequence();
         let settled = state.settled;
+        if settled >= state.last_late {
+            state.has_lost_lock = false;
+            self.has_late_parts.store(false, Ordering::Release);
+        }
         drop(state);
         self.progress.send_modify(|p| p.settled = settled);
     }

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ozone_client::model::grants::foreign_index;
 use ozone_macros::boxed_async;
 use tokio::sync::oneshot;
 
 use crate::cache::inode::Inode;
 use crate::cache::leases::{Leases, RequestEpoch};
+use crate::cache::write_buffer::dirty_map::Piece;
 use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::ledger::Record;
@@ -26,6 +28,17 @@ pub(crate) struct EntryName {
     pub(crate) name: Bytes,
 }
 
+/// The state of a file when a change of it was queued. After an eviction, the change depends on it.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct Basis {
+    /// The log index of another client's last change of the content that the part writes, truncates or removes.
+    pub(crate) content: u64,
+    /// The same for the mode, the owner and the modification time of the part's inode.
+    pub(crate) attributes: u64,
+    /// The number of that inode's write-back errors.
+    pub(crate) failures: u64,
+}
+
 /// One queued change. Each inode that it lists counts it as a queued change.
 pub(crate) struct Part {
     /// `None` for a commit of file content, which needs no rights of a user. It only names its writer.
@@ -39,6 +52,7 @@ pub(crate) struct Part {
     pub(crate) entries: Vec<EntryName>,
     /// Unique to this part.
     pub(crate) queued_at: RequestEpoch,
+    pub(crate) basis: Basis,
     /// Whether this commit completes a flush, for which `close` and `rename` no longer wait.
     pub(crate) completes_flush: bool,
     /// Whether the part is rolled back instead of sent.
@@ -81,6 +95,7 @@ impl Part {
             replaced: None,
             entries: Vec::new(),
             queued_at: leases.change_epoch(),
+            basis: Basis::default(),
             completes_flush: false,
             cancelled: false,
             reply: None,
@@ -97,6 +112,39 @@ impl Part {
             (commit.extents, commit.session) = (upload.extents().await, session);
         }
         part
+    }
+
+    /// Records the [`Basis`], from the cached rows.
+    pub(super) fn record_basis(&mut self, session: u64) {
+        let index =
+            |stamp: Option<wire::WriteStamp>| foreign_index(stamp.unwrap_or_default(), session);
+        let file = self.removed().unwrap_or(&self.inode);
+        self.basis = Basis {
+            content: index(file.with_row(|row| row.content_stamp)),
+            attributes: index(self.inode.with_row(|row| row.attribute_stamp)),
+            failures: self.inode.failure_count(),
+        };
+    }
+
+    /// Returns the bytes of a buffered commit, unless the mount no longer has them or a flush will report their loss.
+    pub(crate) fn unsent_data(&self) -> Option<Vec<Piece>> {
+        let commit = match &self.change.change {
+            Some(Change::Commit(commit)) if commit.fencing_token.is_some() => commit,
+            _ => return None,
+        };
+        if let Some(upload) = &self.upload {
+            return Some(upload.pieces().to_vec());
+        }
+        if self.completes_flush {
+            let buffer = self.inode.data().buffer.lock();
+            return buffer.queued_in_flight(self.queued_at.epoch);
+        }
+        let piece = |extent: &wire::Extent| match &extent.source {
+            Some(Source::Inline(inline)) => Some((extent.file_offset, inline.data.clone())),
+            _ => None,
+        };
+        let pieces: Option<_> = commit.extents.iter().map(piece).collect();
+        pieces.filter(|_| self.reply.is_none())
     }
 
     /// Returns the inode that loses a name.

@@ -121,6 +121,7 @@ impl WriteBackQueue {
             let mut queue = QueueGuard {
                 state,
                 ledger: &self.ledger,
+                session: self.leases.session(),
                 is_content: false,
                 now: self.clock.monotonic(),
             };

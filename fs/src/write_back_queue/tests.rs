@@ -190,7 +190,7 @@ fn a_grant_is_void_after_a_recall_and_nothing_is_queued_behind_expired_changes()
     let issued = queue.leases.request_epoch();
     queue.begin_return(Some(&[DIR + 1]));
     assert!(!queue.add_delegation(DIR + 1, issued) && fixture.add(1));
-    queue.session_expired();
+    queue.session_expired(false);
     assert!(queue.add_delegation(DIR, queue.leases.request_epoch()) && !fixture.add(1));
     assert!(queue.has_expired(&queue.take().1[0]));
     queue.complete_batch();
@@ -292,6 +292,7 @@ async fn an_urgent_change_waits_briefly_for_a_batch_to_share() {
         QueueGuard {
             state: &mut queue.state.lock(),
             ledger: &queue.ledger,
+            session: 0,
             is_content: false,
             now: fixture.clock.monotonic(),
         }

@@ -3,6 +3,7 @@
 //! The OM and the model of the protocol both decide by [`conflicts`].
 
 use std::ops::Range;
+use std::time::Duration;
 
 use ozone_proto::namespace::{ByteRange, WriteStamp};
 
@@ -12,6 +13,15 @@ use crate::RangeSet;
 pub const ALL_BYTES: Range<u64> = 0..u64::MAX;
 /// For a request that depends only on names, owners, modes and extended attributes.
 pub const NO_BYTES: Range<u64> = 0..0;
+
+/// For this long after its last renewal, the kernel of a silent mount may serve the cached pages of open files. A change of
+/// such a file waits until then. It outlasts an election, so that a new leader costs no mount its pages.
+pub const PAGE_LEASE: Duration = Duration::from_secs(10);
+
+/// The most paths of recovered files that a mount reports, and the most bytes of each.
+pub const MAX_RECOVERED_PATHS: usize = 16;
+/// See [`MAX_RECOVERED_PATHS`].
+pub const MAX_RECOVERED_PATH_BYTES: usize = 4096;
 
 /// Distance between the ids of a session and its successor; above every id that the OM allocates.
 pub const SESSION_STEP: u64 = 1 << 48;

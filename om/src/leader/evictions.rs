@@ -8,15 +8,34 @@ use parking_lot::Mutex;
 use super::Leader;
 
 const MAX_REPORTS: usize = 100;
+/// So many mounts can return from one outage with their unsent changes. Earlier ones store them as recovered files.
+const MAX_SUCCESSORS: usize = 100_000;
 
 #[derive(Default)]
 pub(crate) struct Evictions {
     /// The sessions that a rival has met after their timeout.
     due: Mutex<BTreeSet<u64>>,
     recent: Mutex<VecDeque<EvictionReport>>,
+    /// The next sessions of the mounts that were evicted for a rival, oldest first.
+    successors: Mutex<VecDeque<u64>>,
 }
 
 impl Evictions {
+    /// Lets the mount that resumes as `successor` send the changes that it had buffered before its eviction.
+    pub(crate) fn admit_late(&self, successor: u64) {
+        let mut successors = self.successors.lock();
+        if successors.len() == MAX_SUCCESSORS {
+            successors.pop_front();
+        }
+        successors.push_back(successor);
+    }
+
+    /// Whether [`Self::admit_late`] has named the session. A later leader cannot know whether an operator wanted to stop
+    /// those changes, and so admits none.
+    pub(crate) fn admits_late(&self, session: u64) -> bool {
+        self.successors.lock().contains(&session)
+    }
+
     pub(crate) fn add(&self, report: EvictionReport) {
         let mut recent = self.recent.lock();
         if recent.len() == MAX_REPORTS {

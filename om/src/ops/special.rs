@@ -1,9 +1,11 @@
 //! The few steps of the request path that concern only particular verbs. None of them decides about a right, so a verb
 //! that is missing here skips no check.
 
+use std::collections::HashMap;
+
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::batch_part::Change as Part;
-use ozone_proto::namespace::{BatchRequest, Change, GetExtentsResponse};
+use ozone_proto::namespace::{BatchRequest, Change, FileSize, GetExtentsResponse, InodeKind};
 use ozone_proto::om::OmRequest;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
@@ -151,6 +153,26 @@ pub(crate) fn secrets(reply: &mut Reply) -> Vec<&mut String> {
         Reply::GetS3SecretResponse(reply) => vec![&mut reply.s3_secret.aws_secret],
         Reply::SetS3SecretResponse(reply) => vec![&mut reply.secret_key],
         _ => Vec::new(),
+    }
+}
+
+/// Adds to `changes` the sizes of the files that the reply shows after a change of their content.
+pub(crate) fn add_sizes(reply: Option<&Reply>, changes: &mut [Change]) {
+    let files = match reply {
+        Some(Reply::Commit(it)) => Vec::from_iter(&it.inode),
+        Some(Reply::SetAttr(it)) => Vec::from_iter(&it.inode),
+        Some(Reply::CopyRange(it)) => Vec::from_iter(&it.inode),
+        Some(Reply::Batch(it)) => it.outcomes.iter().flat_map(|it| &it.inode).collect(),
+        _ => return,
+    };
+    let rows = files.into_iter().flat_map(|it| &it.row);
+    let rows = rows.filter(|row| row.kind() == InodeKind::File);
+    let rows: HashMap<_, _> = rows.map(|row| (row.object_id, row)).collect();
+    for change in changes.iter_mut().filter(|it| it.name.is_empty()) {
+        change.size = rows.get(&change.object_id).map(|row| FileSize {
+            bytes: row.size,
+            update_id: row.update_id,
+        });
     }
 }
 

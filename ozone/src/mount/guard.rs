@@ -271,7 +271,8 @@ impl Guard {
             Message::Released => self.release(server).await,
             Message::Ready => {
                 self.deadline = None;
-                (server.ready_at, self.last_ready) = (Some(Instant::now()), Some(server.pid));
+                let is_first = self.last_ready.replace(server.pid).is_none();
+                server.ready_at = Some(Instant::now());
                 if self.held.is_empty() {
                     self.held = descriptors;
                     if let Some(claim) = &mut self.claim
@@ -285,6 +286,12 @@ impl Guard {
                 } else if self.stops > 0 {
                     self.stops = 1;
                     server.channel.tell(Message::Stop).await;
+                }
+                if is_first
+                    && let [device, ledger, ..] = &self.held[..]
+                    && let Err(error) = ozone_fs::watch_servers(device.as_fd(), ledger.as_fd())
+                {
+                    tracing::warn!(%error, "cannot watch the server: while it is stopped, reads may return old data");
                 }
                 self.release(server).await;
             }

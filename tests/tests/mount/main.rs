@@ -12,6 +12,7 @@ mod extent_maps;
 mod file_servers;
 mod finished;
 mod kept_files;
+mod late_changes;
 mod locks;
 mod long;
 mod mappings;

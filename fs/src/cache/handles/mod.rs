@@ -2,7 +2,7 @@
 
 pub(crate) mod open;
 pub(crate) mod owners;
-mod record;
+pub(crate) mod record;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -98,6 +98,7 @@ pub(crate) struct HandleTable {
     /// Whether the kernel allows mmap on direct I/O handles.
     direct_mmap: AtomicBool,
     always_direct: bool,
+    clears_writes: bool,
     handles: DashMap<u64, Handle>,
     ledger: Ledger,
 }
@@ -164,6 +165,15 @@ impl HandleTable {
     /// Whether any file or directory is open.
     pub(crate) fn has_handles(&self) -> bool {
         !self.handles.is_empty()
+    }
+
+    /// Returns the file of each handle.
+    pub(crate) fn open_files(&self) -> Vec<Arc<Inode>> {
+        let files = self.handles.iter().filter_map(|it| match it.value() {
+            Handle::File(file) => Some(file.inode.clone()),
+            Handle::Dir(_) => None,
+        });
+        files.collect()
     }
 
     pub(crate) fn remove_dir(&self, number: u64) {

@@ -9,7 +9,7 @@ use ozone_client::Session;
 use crate::cache::handles::{FileHandle, HandleTable};
 use crate::cache::inode::Inode;
 use crate::cache::page_bases::PAGE;
-use crate::ledger::Ledger;
+use crate::settings::Settings;
 
 /// An open file.
 #[derive(Clone)]
@@ -37,6 +37,8 @@ struct Support {
     always_direct: bool,
     /// Whether a direct handle can have shared mappings (Linux 6.6).
     direct_mmap: bool,
+    /// Whether the kernel can turn a cached write to a mapped file into zeros. FUSE does not tell which files are mapped.
+    clears_writes: bool,
 }
 
 impl Support {
@@ -82,6 +84,7 @@ fn is_direct(flags: i32, sharing: Sharing, support: Support) -> bool {
     let is_better = sharing.has_other_writer
         || sharing.has_evicted_handle
         || ((sharing.is_object || sharing.has_mapped_tail) && is_writable(flags))
+        || (support.clears_writes && is_writable(flags))
         || appends
         || follows
         || streams;
@@ -89,11 +92,11 @@ fn is_direct(flags: i32, sharing: Sharing, support: Support) -> bool {
 }
 
 impl HandleTable {
-    /// With `always_direct`, no handle uses the page cache.
-    pub(crate) fn new(always_direct: bool, ledger: Ledger) -> Self {
+    pub(crate) fn new(settings: &Settings) -> Self {
         Self {
-            always_direct,
-            ledger,
+            always_direct: settings.direct_io,
+            clears_writes: settings.kernel_clears_writes,
+            ledger: settings.ledger.clone(),
             ..Self::default()
         }
     }
@@ -102,6 +105,7 @@ impl HandleTable {
         Support {
             always_direct: self.always_direct,
             direct_mmap: self.has_direct_mmap(),
+            clears_writes: self.clears_writes,
         }
     }
 
@@ -210,6 +214,7 @@ mod tests {
                     let support = Support {
                         always_direct,
                         direct_mmap,
+                        clears_writes: false,
                     };
                     is_direct(flags, sharing, support)
                 })
@@ -217,5 +222,21 @@ mod tests {
             assert_eq!(modes(false), expected, "case {case}");
             assert_eq!(modes(true), [true, true], "case {case}");
         }
+    }
+
+    #[test]
+    fn a_kernel_that_clears_cached_writes_gets_none() {
+        let support = Support {
+            direct_mmap: true,
+            clears_writes: true,
+            ..Support::default()
+        };
+        let cached = Sharing {
+            uses_page_cache: true,
+            ..Sharing::default()
+        };
+        let flags = [libc::O_RDWR, libc::O_WRONLY | libc::O_SYNC, libc::O_RDONLY];
+        let modes = flags.map(|it| is_direct(it, cached, support));
+        assert_eq!(modes, [true, true, false]);
     }
 }

@@ -1,5 +1,8 @@
 //! The records of the handles that the kernel holds.
 
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -10,7 +13,7 @@ use crate::cache::handles::{FileHandle, Handle, HandleTable};
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::listing::DirHandle;
-use crate::ledger::Kind;
+use crate::ledger::{self, Kind};
 
 /// The report of a write-back error does not change the record, so the next server reports that error once more.
 #[derive(Clone, PartialEq, Message)]
@@ -37,6 +40,15 @@ struct HandleRecord {
     keeps_reads: bool,
     #[prost(string, optional, tag = "45")]
     user: Option<String>,
+}
+
+/// Returns the numbers of the open files of the server that uses the `ledger`.
+pub(crate) fn peek_open_files(ledger: &File) -> io::Result<BTreeSet<u64>> {
+    let handles = ledger::peek::<HandleRecord>(ledger, Kind::Handle)?.into_iter();
+    Ok(handles
+        .filter(|it| !it.is_directory)
+        .map(|it| it.ino)
+        .collect())
 }
 
 impl Handle {

@@ -15,6 +15,7 @@ use crate::cache::inode::draft::Draft;
 use crate::cache::inode::end_of_file::EndOfFile;
 use crate::cache::inode::forfeiture::Forfeiture;
 use crate::cache::inode::mappings::Mappings;
+use crate::cache::inode::vector_appends::VectorAppends;
 use crate::cache::inode::write_delegation::Delegation;
 use crate::cache::inode::writer_lock::WriterLock;
 use crate::cache::inode::writing::Writing;
@@ -39,6 +40,7 @@ pub(crate) struct FileData {
     pub(super) mappings: std::sync::OnceLock<Mappings>,
     /// Locked during an append. Holds the last one.
     pub(super) last_append: std::sync::OnceLock<Arc<tokio::sync::Mutex<Part>>>,
+    pub(super) vector_appends: Mutex<VectorAppends>,
     /// The right to buffer writes.
     pub(crate) delegation: Mutex<Delegation>,
     /// Held while a write waits for a delegation, or is committed without one.

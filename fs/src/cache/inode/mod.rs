@@ -14,6 +14,7 @@ pub(crate) mod privileges;
 pub(crate) mod record;
 pub(crate) mod row_cache;
 pub(crate) mod table;
+mod vector_appends;
 mod write_delegation;
 pub(crate) mod writer_lock;
 mod writing;

@@ -171,6 +171,11 @@ impl WriteBuffer {
         self.queued.is_some()
     }
 
+    /// Returns the data in flight, if the write-back queue still holds its commit as `ticket`.
+    pub(crate) fn queued_in_flight(&self, ticket: u64) -> Option<Vec<Piece>> {
+        (self.queued == Some(ticket)).then(|| self.in_flight.map().all())
+    }
+
     /// Whether another queued commit would repeat bytes of an earlier one.
     pub(crate) fn was_queued(&self) -> bool {
         self.was_queued

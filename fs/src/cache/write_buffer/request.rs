@@ -18,6 +18,8 @@ pub(crate) struct Write {
     pub(crate) length: usize,
     /// Whether the write appends (O_APPEND). The kernel's `offset` may then be stale.
     pub(crate) append: bool,
+    /// Whether more of the same call is known to follow this append.
+    pub(crate) has_further_part: bool,
     /// Whether the write clears suid, sgid and capabilities.
     pub(crate) kill_privileges: bool,
     /// Whether O_DSYNC is set. The mount implements it for direct handles, the kernel for others.
@@ -47,7 +49,10 @@ impl Write {
     pub(crate) fn mode(self) -> WriteMode {
         match self.append {
             false => WriteMode::WriteThrough,
-            true if self.length > SPLIT_THRESHOLD || self.completes_cached_page() => {
+            true if self.has_further_part
+                || self.length > SPLIT_THRESHOLD
+                || self.completes_cached_page() =>
+            {
                 WriteMode::AppendPart
             }
             true => WriteMode::Append,

@@ -17,6 +17,7 @@ use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::Leases;
 use crate::coherence::orphans::OrphanQueue;
+use crate::coherence::page_lease::PageLease;
 use crate::coherence::recalls::Recalls;
 use crate::coherence::returns::{Returns, revokes_snapshot_names};
 use crate::coherence::revoke::{Revoker, Verdict};
@@ -48,6 +49,7 @@ pub(crate) struct LeaseRenewer {
     revoker: Arc<Revoker>,
     recalls: Arc<Recalls>,
     orphans: OrphanQueue,
+    pages: PageLease,
     clock: Arc<dyn Clock>,
 }
 
@@ -66,6 +68,7 @@ impl LeaseRenewer {
         revoker: &Arc<Revoker>,
         recalls: &Arc<Recalls>,
         orphans: OrphanQueue,
+        pages: PageLease,
         clock: &Arc<dyn Clock>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -80,12 +83,21 @@ impl LeaseRenewer {
             revoker: revoker.clone(),
             recalls: recalls.clone(),
             orphans,
+            pages,
             clock: clock.clone(),
         })
     }
 
     /// Renews the mount's leases and handles invalidations, until `stop`.
-    pub(crate) async fn run(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
+    pub(crate) async fn run(self: Arc<Self>, stop: watch::Receiver<bool>) {
+        tokio::select! {
+            biased;
+            () = self.renew(stop) => {}
+            () = self.pages.run() => {}
+        }
+    }
+
+    async fn renew(&self, mut stop: watch::Receiver<bool>) {
         self.recalls.resume();
         let (mut seen, mut session_id) = (0, 0);
         // Whether the last reply demanded a cache reset. Pages read during the reset are checked again: they may come

@@ -3,17 +3,20 @@
 //! A cached read beyond the kernel's size asks for the attributes. Suppose that mount B has appended a record, and a
 //! process on mount A reads it while another one there rewrites the header. That write overtakes the reply, so the kernel
 //! discards the new size and the read finds the end of the file. Mount A therefore raises the size by a notification
-//! before it replies, and before it grants a lock.
+//! before it replies, and before it grants a lock. `sendfile`, `splice` and asynchronous reads ask for no size at all, so A
+//! also raises it at each commit of B.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use ozone_macros::boxed_async;
+use tokio::task::JoinHandle;
 
 use crate::cache::inode::Inode;
 use crate::cache::inode::end_of_file::SeenSize;
 use crate::kernel::invalidator::{INVALIDATION_TIMEOUT, Invalidator};
-use crate::kernel::{Stale, page_size};
+use crate::kernel::{KERNEL_LOCK_TIMEOUT, Stale, page_size};
+use crate::wire::FileSize;
 
 #[boxed_async]
 impl Invalidator {
@@ -35,6 +38,47 @@ impl Invalidator {
             .clone()
             .send_size(inode.clone(), size.bytes, Some(size));
         let _ = self.runtime.spawn(sent).await;
+    }
+
+    /// Raises the kernel's size of an open file to that after another client's change. Its pages must just have been dropped.
+    ///
+    /// The writer waits for this, so it gives way to each call on this mount that sets or asks for the size itself.
+    pub(super) async fn follow_growth(&self, inode: &Inode, size: FileSize) {
+        if !inode.is_open() {
+            return;
+        }
+        let Ok(_no_truncation) = inode.data().kernel_size.try_lock() else {
+            return;
+        };
+        let bytes = inode.with_row(|row| match row.update_id < size.update_id {
+            true => size.bytes,
+            false => row.size,
+        });
+        let is_busy = inode.is_resizing()
+            || inode.has_queued_truncation()
+            || !inode.unfinished_invalidations().is_empty()
+            || self.locked.blocks(&Stale::Inode(inode.id));
+        if is_busy || bytes <= inode.likely_kernel_size() {
+            return;
+        }
+        // The cached row may never show this size, if a truncation follows.
+        inode.note_resized(bytes);
+        inode.kernel_grew(bytes);
+        if let Some(raised) = self.spawn_raise(inode.id, bytes) {
+            tokio::select! {
+                biased;
+                _ = raised => {}
+                () = self.clock.sleep(KERNEL_LOCK_TIMEOUT) => {}
+            }
+        }
+    }
+
+    /// Returns `None` until the filesystem is mounted.
+    fn spawn_raise(&self, ino: u64, bytes: u64) -> Option<JoinHandle<()>> {
+        let (kernel, supervisor) = (self.kernel()?.clone(), self.supervisor.clone());
+        Some(self.runtime.spawn_blocking(move || {
+            supervisor.watch("invalidation", || kernel.raise_size(ino, bytes));
+        }))
     }
 
     /// Follows a write-back up to `end`. Within a page, that is the kernel's size, and the kernel has cleared the rest of the page
@@ -68,13 +112,9 @@ impl Invalidator {
     async fn send_size(self: Arc<Self>, inode: Arc<Inode>, size: u64, seen: Option<SeenSize>) {
         let no_truncation = inode.data().kernel_size.lock().await;
         let (ino, bytes) = (inode.id, size.min(inode.attr().size));
-        let Some(kernel) = self.kernel().filter(|_| bytes > 0).cloned() else {
+        let Some(mut raised) = (bytes > 0).then(|| self.spawn_raise(ino, bytes)).flatten() else {
             return;
         };
-        let supervisor = self.supervisor.clone();
-        let mut raised = self.runtime.spawn_blocking(move || {
-            supervisor.watch("invalidation", || kernel.raise_size(ino, bytes));
-        });
         // The kernel sets the size first. It then waits for the last page, whose write-back may wait for a truncation.
         let in_time = tokio::select! {
             biased;

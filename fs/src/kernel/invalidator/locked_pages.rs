@@ -95,6 +95,22 @@ impl Invalidator {
         }
     }
 
+    /// Starts to drop the pages of a file that follow a locked one. An invalidation of the whole file stops at that page.
+    pub(crate) fn drop_behind_locked(self: &Arc<Self>, ino: u64) {
+        let mut locked = {
+            let all = self.locked.0.lock();
+            let requests = all.range((ino, 0)..=(ino, u64::MAX));
+            Vec::from_iter(requests.map(|(_, it)| it.bytes.clone()))
+        };
+        locked.sort_by_key(|bytes| bytes.start);
+        let starts = locked.iter().skip(1).map(|it| it.start).chain([u64::MAX]);
+        let gaps = locked.iter().zip(starts).map(|(it, next)| it.end..next);
+        let stale = gaps
+            .filter(|gap| !gap.is_empty())
+            .map(|gap| vec![Stale::Bytes(ino, gap)]);
+        drop(self.spawn_invalidation(stale.collect()));
+    }
+
     /// Precedes the reply to an open that makes the kernel drop the file's pages.
     pub(crate) async fn before_dropping_open(&self, ino: u64) {
         let stale = Stale::Inode(ino);

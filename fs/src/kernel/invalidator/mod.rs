@@ -114,14 +114,21 @@ impl Invalidator {
         })
     }
 
-    /// Drops the kernel's pages of the files that applied changes affect.
+    /// Drops the kernel's pages of the files that applied changes affect, and raises the sizes of the open ones.
     pub(crate) async fn invalidate_changed_pages(self: &Arc<Self>, changes: &[Change]) {
         let applied = changes
             .iter()
             .filter(|c| !c.recall_locks && !c.revoke && !c.unlinked && c.name.is_empty());
-        let files = applied.filter_map(|change| self.inodes.peek(change.object_id));
+        let cached = applied.filter_map(|it| Some((self.inodes.peek(it.object_id)?, it.size)));
+        let cached = Vec::from_iter(cached);
+        let files = cached.iter().map(|(inode, _)| inode.clone());
         self.invalidate_files(files.filter(|inode| !inode.is_directory() && !inode.has_no_pages()))
             .await;
+        let sizes = cached
+            .iter()
+            .filter_map(|(file, size)| Some((file, (*size)?)));
+        let growths = Vec::from_iter(sizes.map(|(file, size)| self.follow_growth(file, size)));
+        futures::future::join_all(growths).await;
     }
 
     /// Invalidates the pages of all open files. Other files are revalidated when they are opened.
@@ -129,7 +136,11 @@ impl Invalidator {
         self.invalidate_files(self.inodes.open().into_iter()).await;
     }
 
-    async fn invalidate_files(self: &Arc<Self>, files: impl Iterator<Item = Arc<Inode>>) {
+    /// Like [`Self::invalidate_file`], for several files at once.
+    pub(crate) async fn invalidate_files(
+        self: &Arc<Self>,
+        files: impl Iterator<Item = Arc<Inode>>,
+    ) {
         futures::future::join_all(files.map(|file| self.invalidate_file(file))).await;
     }
 

@@ -201,6 +201,14 @@ impl Locks {
         holders
     }
 
+    /// Whether the session holds a lock at the OM, or may have granted one in memory.
+    pub(crate) fn may_have_guarded(&self) -> bool {
+        self.table.lock().files.values().any(|file| {
+            let is_idle = file.locks.is_empty() && file.is_stored() && file.delegation.is_none();
+            file.bucket.is_some() && !is_idle
+        })
+    }
+
     /// Marks all locks as lost. Runs after the session is marked as expired and before the next one is used, so a
     /// grant is safe if it checks its session under `table`. Returns the files that have lost locks.
     pub(crate) fn lose(&self) -> Vec<u64> {

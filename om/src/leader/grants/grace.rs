@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use ozone_common::clock::Clock;
 use ozone_common::metric;
+use ozone_model::grants::PAGE_LEASE;
+use ozone_proto::namespace::SessionRow;
 use tokio::sync::watch;
 
 use super::LEASE_DURATION;
@@ -21,6 +23,8 @@ struct State {
     sessions: HashSet<u64>,
     /// Those of `sessions` whose leases have expired by their own clocks.
     lapsed: HashSet<u64>,
+    /// Those of `sessions` that may have open files, and whose pages may have outlasted their leases.
+    readers: HashSet<u64>,
     /// No earlier leader has granted a lease after this time.
     since: Duration,
     /// Until when changes wait for the resets.
@@ -33,16 +37,22 @@ impl State {
         self.sessions.iter().all(|known| *known == session)
     }
 
+    fn has_no_other_reader(&self, session: u64) -> bool {
+        self.readers.iter().all(|known| *known == session)
+    }
+
     fn others_are_in(&self, set: &HashSet<u64>, session: u64) -> bool {
         self.sessions.difference(set).all(|known| *known == session)
     }
 }
 
 impl GracePeriod {
-    pub(super) fn begin(&self, sessions: &[u64], since: Duration) {
-        let sessions = sessions.iter().copied().collect();
+    pub(super) fn begin(&self, sessions: &[&SessionRow], since: Duration) {
+        // A dormant session had outlasted its pages under an earlier leader.
+        let readers = sessions.iter().filter(|row| row.dormant_ms == 0);
         self.0.send_replace(State {
-            sessions,
+            sessions: sessions.iter().map(|row| row.id).collect(),
+            readers: readers.map(|row| row.id).collect(),
             lapsed: HashSet::new(),
             since,
             until: since + LEASE_DURATION,
@@ -51,8 +61,28 @@ impl GracePeriod {
 
     /// Records that `session` has reset its cache.
     pub(super) fn end_for(&self, session: u64) {
+        self.has_no_open_file(session);
         self.0
             .send_if_modified(|state| state.sessions.remove(&session));
+    }
+
+    /// Records that the kernel of `session` serves no page from before without a call.
+    pub(super) fn has_no_open_file(&self, session: u64) {
+        self.0
+            .send_if_modified(|state| state.readers.remove(&session));
+    }
+
+    /// Whether a session other than `session` may still read pages from before.
+    pub(super) fn has_pages(&self, session: u64, now: Duration) -> bool {
+        let state = self.0.borrow();
+        now < state.since + PAGE_LEASE && !state.has_no_other_reader(session)
+    }
+
+    /// Waits until [`has_pages`](Self::has_pages) is false.
+    pub(super) async fn wait_for_pages(&self, session: u64, clock: &dyn Clock) {
+        let done = |state: &State| state.has_no_other_reader(session);
+        self.wait(done, clock, |state| state.since + PAGE_LEASE)
+            .await;
     }
 
     /// Records that `session` has no lease from before.

@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use ozone_common::clock::Clock;
 use ozone_common::metric;
+use ozone_model::grants::PAGE_LEASE;
 use ozone_proto::namespace::{Change, Recall};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
-use super::LEASE_DURATION;
+use super::{LEASE_DURATION, Notice};
 
 /// Maximum number of pending invalidations. An overflow becomes a cache reset.
 pub(super) const MAX_PENDING: usize = 10_000;
@@ -290,6 +291,19 @@ impl LeaseHolder {
         self.wait_for(self.seen.subscribe(), number, clock).await;
     }
 
+    /// Like [`wait_acked`](Self::wait_acked), for a file that the session may have open. Its kernel serves those pages without a
+    /// call, and a silent mount drops them only at the end of the [`PAGE_LEASE`].
+    pub(super) async fn wait_pages_dropped(&self, number: u64, clock: &dyn Clock) {
+        self.wait_acked(number, clock).await;
+        let end = self.state.lock().until + (PAGE_LEASE - LEASE_DURATION);
+        let mut seen = self.seen.subscribe();
+        tokio::select! {
+            biased;
+            _ = seen.wait_for(|it| *it >= number) => {}
+            () = clock.sleep(end.saturating_sub(clock.monotonic())) => {}
+        }
+    }
+
     /// Like [`wait_acked`](Self::wait_acked), for a revocation.
     pub(super) async fn wait_revoked(&self, number: u64, clock: &dyn Clock) {
         if !self.state.lock().void {
@@ -325,6 +339,15 @@ impl LeaseHolder {
     pub(super) async fn expire(&self, clock: &dyn Clock) {
         self.state.lock().overdue = Some(u64::MAX);
         self.wait_acked(u64::MAX, clock).await;
+    }
+
+    /// Waits for the notice `number` as its kind demands.
+    pub(super) async fn wait(&self, notice: Notice, number: u64, clock: &dyn Clock) {
+        match notice {
+            Notice::Sent => {}
+            Notice::Awaited => self.wait_acked(number, clock).await,
+            Notice::OfOpenFile => self.wait_pages_dropped(number, clock).await,
+        }
     }
 
     async fn wait_for(&self, mut seen: watch::Receiver<u64>, number: u64, clock: &dyn Clock) {

@@ -85,12 +85,15 @@ const PAGE: usize = 10_000;
 pub struct ReadStamp(u64);
 
 /// How a holder is notified of a change that was applied.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Notice {
     /// The reply to the change does not wait for the holder.
+    #[default]
     Sent,
-    /// The reply waits for the holder's acknowledgement.
+    /// The reply waits for the holder's acknowledgement, or for the end of its lease.
     Awaited,
+    /// The reply waits for that acknowledgement, or until a silent holder has dropped its pages.
+    OfOpenFile,
 }
 
 /// The grants of one session.
@@ -148,8 +151,7 @@ impl Grants {
     pub fn take_over(&self, sessions: &[&SessionRow], since: Duration) {
         // Start above the sequence numbers of earlier leaders.
         self.first.store(self.clock.wall_ns(), Ordering::Release);
-        self.grace
-            .begin(&Vec::from_iter(sessions.iter().map(|row| row.id)), since);
+        self.grace.begin(sessions, since);
         let (mut table, now) = (self.table.lock(), self.clock.monotonic());
         sessions
             .iter()
@@ -229,6 +231,9 @@ impl Grants {
         };
         let timeout = holder.swap_rest(rest).max(REST_TIMEOUT);
         let rest_end = request.is_resting.then_some(now + timeout);
+        if request.is_resting {
+            self.grace.has_no_open_file(session);
+        }
         if rest_end.is_some_and(|end| holder.rest_before_reset(end)) {
             self.wait_at_rest(&holder, timeout).await;
             return empty;
@@ -434,6 +439,13 @@ impl Grants {
             .is_some_and(|it| it.is_resting(self.clock.monotonic()))
     }
 
+    /// Whether changes have stopped waiting for the session. It may have opened files that it has not reported.
+    pub(crate) fn is_silent(&self, session: u64) -> bool {
+        let now = self.clock.monotonic();
+        self.holder(session)
+            .is_some_and(|it| !it.cache_state(now).0 && !it.is_resting(now))
+    }
+
     fn holder(&self, session: u64) -> Option<Arc<LeaseHolder>> {
         self.sessions.get(&session).map(|h| h.value().clone())
     }
@@ -558,23 +570,23 @@ impl Grants {
             return unlinks;
         }
         self.count(changes.iter().map(|change| change.object_id), by);
-        let mut concerned: BTreeMap<u64, (Vec<Change>, bool)> = BTreeMap::new();
+        let mut concerned: BTreeMap<u64, (Vec<Change>, Notice)> = BTreeMap::new();
         for change in changes {
             for session in self.listeners(change.object_id).filter(|id| *id != by) {
                 if let Some(notice) = notice(session, &change) {
-                    let (changes, awaited) = concerned.entry(session).or_default();
+                    let (changes, longest) = concerned.entry(session).or_default();
                     changes.push(change.clone());
                     unlinks.extend(change.unlinked.then_some((session, change.object_id)));
-                    *awaited |= notice == Notice::Awaited;
+                    *longest = notice.max(*longest);
                 }
             }
         }
         let waits = concerned
             .into_iter()
-            .filter_map(|(session, (changes, awaited))| {
+            .filter_map(|(session, (changes, notice))| {
                 let holder = self.holder(session)?;
                 let number = holder.push(changes);
-                awaited.then_some(async move { holder.wait_acked(number, &*self.clock).await })
+                Some(async move { holder.wait(notice, number, &*self.clock).await })
             });
         join_all(waits).await;
         self.wait_grace_period(by).await;
@@ -584,6 +596,11 @@ impl Grants {
     /// Whether no session other than `session` can have a lease from an earlier leader.
     pub(crate) fn is_grace_over(&self, session: u64) -> bool {
         self.grace.is_over(session, self.clock.monotonic())
+    }
+
+    /// Waits until no session other than `session` can have pages of which only an earlier leader knew.
+    pub(crate) async fn wait_inherited_pages(&self, session: u64) {
+        self.grace.wait_for_pages(session, &*self.clock).await;
     }
 
     /// Waits until no session other than `session` can hold a lease of an earlier leader.

@@ -9,7 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dashmap::DashMap;
 use ozone_common::metric::{LATENCY_BOUNDS, MOUNT_CALLS};
-use ozone_proto::namespace::{DirRef, InodeRef, MountCounts};
+use ozone_model::grants::{MAX_RECOVERED_PATH_BYTES, MAX_RECOVERED_PATHS};
+use ozone_proto::namespace::{DirRef, InodeRef, MountCounts, RecoveredFiles};
 use parking_lot::Mutex;
 
 use crate::state::namespace::unlink::{MAX_GUESSED_HOLDERS, UNKNOWN_HOLDERS};
@@ -265,10 +266,20 @@ impl OpenFiles {
             && counts
                 .calls
                 .iter()
-                .all(|it| it.counts.len() <= LATENCY_BOUNDS.len() + 1);
+                .all(|it| it.counts.len() <= LATENCY_BOUNDS.len() + 1)
+            && counts.recovered.as_ref().is_none_or(|files| {
+                files.paths.len() <= MAX_RECOVERED_PATHS
+                    && (files.paths.iter()).all(|it| it.len() <= MAX_RECOVERED_PATH_BYTES)
+            });
         if fits && let Some(mut state) = self.sessions.get_mut(&session) {
             state.counts = Some(counts.clone());
         }
+    }
+
+    /// Returns the files that the mount has named in its last keepalive.
+    pub(crate) fn recovered_files(&self, session: u64) -> Option<RecoveredFiles> {
+        let state = self.sessions.get(&session)?;
+        state.counts.as_ref()?.recovered.clone()
     }
 
     /// Returns the statistics of the sessions whose last keepalive came at `since` or later.

@@ -54,6 +54,7 @@ pub(crate) fn mount_reports(leader: &Leader, rows: &impl Rows) -> Result<Vec<Mou
             leases: held.inodes as u64,
             locks: session.locks,
             postponed_jobs: leader.waits.postponed_by(session.id, now),
+            recovered: leader.open_files.recovered_files(session.id),
             description: session.description,
         });
     }

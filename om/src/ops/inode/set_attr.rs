@@ -159,6 +159,7 @@ pub fn apply(request: &SetAttrRequest, apply: &mut Apply<'_>) -> Result<SetAttrR
         return draft::names::set_directory_attr(request, dir, prefix, apply);
     }
     check_expected_owner(request, &found.row)?;
+    check_expected_row(request, &found.row, apply.command)?;
     if request
         .size
         .is_some_and(|it| it == 0 || request.is_emptying)
@@ -322,6 +323,20 @@ fn check_expected_owner(request: &SetAttrRequest, row: &InodeRow) -> Result<()> 
     }
 }
 
+fn check_expected_row(
+    request: &SetAttrRequest,
+    row: &InodeRow,
+    command: &CommandContext,
+) -> Result<()> {
+    match request.expected_update_id {
+        Some(id) if id != row.update_id && command.layout.has(Feature::ConditionalAttributes) => {
+            let message = "another client has changed the attributes meanwhile";
+            Err(OmError::refused(Status::AtomicWriteConflict, message))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Access times are exempt: readers set them.
 fn check_fencing(
     request: &SetAttrRequest,
@@ -329,7 +344,10 @@ fn check_fencing(
     command: &CommandContext,
 ) -> Result<()> {
     let rights = request.mode.or(request.uid).or(request.gid).is_some();
-    if rights || request.mtime_ns.is_some() || request.mtime_now {
+    // An ACL is an extended attribute.
+    let acls = command.layout.has(Feature::LateBatches)
+        && (request.set_xattrs.len() + request.remove_xattrs.len() > 0 || request.group_bits != 0);
+    if rights || acls || request.mtime_ns.is_some() || request.mtime_now {
         fencing::check_and_stamp(&mut row.attribute_stamp, request.fencing_token, command)?;
     }
     if request.size.is_some() {

@@ -1,4 +1,4 @@
-//! Ends the session of a client that has not closed it (docs/adr/0068). To the client, that is like its own crash.
+//! Ends the session of a client that has not closed it (docs/adr/0068).
 
 use ozone_common::ids::SessionId;
 use ozone_kv::Keys;
@@ -58,7 +58,7 @@ pub(crate) async fn evict(
         client = report.description,
         cause = report.cause,
         paths = ?report.paths,
-        "evicting a client: it loses its unsent changes and its locks"
+        "evicting a client: it loses its locks, and other clients go on without its unsent changes"
     );
     let may_resume = has_leases && cause != Cause::Retention;
     let mut resumable = None;
@@ -72,10 +72,15 @@ pub(crate) async fn evict(
         expired: true,
         resumable,
     };
+    let successor = retained_sessions::successor(session).filter(|_| may_resume);
+    if let Some(successor) = successor.filter(|_| cause == Cause::Rival) {
+        // Before the command, because the mount may resume as soon as that is applied.
+        leader.evictions.admit_late(successor);
+    }
     proposer
         .propose_checked(Body::CloseSession(request))
         .await?;
-    if let Some(successor) = retained_sessions::successor(session).filter(|_| may_resume) {
+    if let Some(successor) = successor {
         leader.open_files.copy_to_successor(session, successor);
     }
     if has_leases {

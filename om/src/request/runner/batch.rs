@@ -93,7 +93,7 @@ impl Runner {
     ) -> Result<Applied> {
         let written = inodes_with(request, |part| part.content);
         let mut response = self.propose_raw(request, plan).await?;
-        let changes = std::mem::take(&mut response.invalidations);
+        let changes = self.take_notices(&mut response, session);
         let (revoked, others): (Vec<_>, Vec<_>) =
             changes.into_iter().partition(|change| change.unlinked);
         // Mounts that have one of the files open are still registered, but have no lease.

@@ -13,6 +13,7 @@ use crate::error::Result;
 use crate::leader::grants::{AccessGuard, Notice};
 use crate::ops::operation::{Plan, Proposer};
 use crate::ops::session::orphans::Orphans;
+use crate::ops::special;
 use crate::replica::admission;
 use crate::replica::members::check_layout;
 use crate::request::runner::Runner;
@@ -21,7 +22,7 @@ use crate::request::runner::write::plan_of;
 use crate::request::state_machine;
 use crate::request::targets::RequestTargets;
 use crate::state::message::{decode, session_of};
-use crate::store::layout_version::LayoutVersion;
+use crate::store::layout_version::{Feature, LayoutVersion};
 
 #[boxed_async]
 impl Proposer for Runner {
@@ -112,6 +113,9 @@ impl Runner {
             time_ns: Some(self.leader.clock.wall_ns()),
             uptime_ms: Some(self.leader.moment().uptime_ms),
             replication: Some(self.leader.default_replication.into()),
+            undelete_ms: (self.leader.default_undelete)
+                .filter(|_| layout.has(Feature::DefaultUndelete))
+                .map(|it| it.retention_ms),
             layout_version: Some(layout.0),
             tenure: Some(self.leader.tenure_id),
             needs_session: (session_of(request) != 0).then_some(true),
@@ -119,6 +123,19 @@ impl Runner {
             ..decided
         });
         layout
+    }
+
+    /// Removes the invalidations from the reply to `author`. Other mounts also need the new sizes of the files that they cache.
+    pub(super) fn take_notices(&self, response: &mut OmResponse, author: u64) -> Vec<Change> {
+        let mut changes = std::mem::take(&mut response.invalidations);
+        let is_shared = |it: &Change| {
+            it.name.is_empty()
+                && (self.leader.grants.listeners(it.object_id)).any(|id| id != author)
+        };
+        if changes.iter().any(is_shared) {
+            special::add_sizes(response.body.as_ref(), &mut changes);
+        }
+        changes
     }
 
     /// Removes the invalidations from the reply, and sends them to all leaseholders except `session`. `revoked` lists
@@ -129,24 +146,24 @@ impl Runner {
         (session, buckets): (u64, &[u64]),
         revoked: &[Change],
     ) {
-        let changes = std::mem::take(&mut response.invalidations);
+        let changes = self.take_notices(response, session);
         let gone = changes.iter().filter(|change| change.unlinked);
         let gone: Vec<u64> = gone.map(|change| change.object_id).collect();
         let revoked = revoked.iter().map(|c| ((c.object_id, &c.name), c.content));
         let content: HashMap<_, _> = revoked.collect();
-        let notice = |holder, change: &Change| match content.get(&(change.object_id, &change.name))
-        {
-            None => Some(Notice::Awaited),
-            // The kernel caches pages of open files without a lease, so also after the revocation.
-            Some(true)
-                if self
-                    .leader
-                    .open_files
-                    .may_have_open(holder, change.object_id) =>
-            {
-                Some(Notice::Awaited)
+        let notice = |holder, change: &Change| {
+            let is_open = || (self.leader.open_files).may_have_open(holder, change.object_id);
+            let may_have_pages = || match change.size {
+                Some(_) => is_open() || self.leader.grants.is_silent(holder),
+                None => change.name.is_empty() && !change.unlinked && is_open(),
+            };
+            match content.get(&(change.object_id, &change.name)) {
+                // The kernel caches pages of open files without a lease, so also after the revocation.
+                None | Some(true) if may_have_pages() => Some(Notice::OfOpenFile),
+                Some(true) if is_open() => Some(Notice::Awaited),
+                None => Some(Notice::Awaited),
+                Some(_) => change.unlinked.then_some(Notice::Sent),
             }
-            Some(_) => change.unlinked.then_some(Notice::Sent),
         };
         let notified = self.leader.grants.announce(changes, session, notice).await;
         if let Err(error) = Orphans::new(&self.leader, self)

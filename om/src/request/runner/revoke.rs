@@ -45,7 +45,7 @@ impl Runner {
             caches_old_state: !anywhere && effects.system_call,
         };
         if let Some(guard) = guard
-            && let Some(parts) = batch::of(request)
+            && let Some(parts) = batch::of(request).filter(|it| !it.is_late)
             && guard.count_batch(new_files(parts).as_ref())
             && !effects.system_call
         {

@@ -41,6 +41,9 @@ impl Runner {
         command: &mut OmRequest,
         preparation: &mut Prepare<'_>,
     ) -> Result<Plan> {
+        if changes_files_in_place(call) {
+            Box::pin(self.leader.grants.wait_inherited_pages(call.session)).await;
+        }
         self.resolve_names(command).await?;
         if let Some(body) = &mut command.body {
             disk_space::check(self.leader.group.is_out_of_space(), call.plan.space)?;
@@ -126,6 +129,15 @@ impl Runner {
 pub(super) fn plan_of(command: &OmRequest) -> Result<Plan> {
     let plan = command.body.as_ref().map(ops::plan);
     plan.ok_or_else(refuse::not_applicable)
+}
+
+/// Whether the call can change bytes that other mounts cache. Those of a delegation were dropped before its grant.
+fn changes_files_in_place(call: &Call<'_>) -> bool {
+    let effects = call.plan.effects;
+    effects.content
+        && !effects.write_back
+        && call.plan.content.is_some()
+        && !inodes_of(call.body).is_empty()
 }
 
 /// Returns the ids of the inodes that the request names.

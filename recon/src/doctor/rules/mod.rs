@@ -55,6 +55,7 @@ mod pipeline_lagging;
 mod quorum_domain;
 mod quota;
 mod rack_unknown;
+mod recovered_files;
 mod repair_space;
 mod replaced_copies;
 mod replica_diverged;
@@ -169,6 +170,7 @@ pub(super) const ALL: &[Rule] = rules![
     replaced_copies,
     snapshot_space,
     abandoned_drafts,
+    recovered_files,
     kept_files,
     stale_uploads
 ];

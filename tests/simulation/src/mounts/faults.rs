@@ -166,6 +166,8 @@ impl Mounts<'_> {
             since,
             errors,
             ends_session,
+            // Only a killed mount ends its connection to the kernel.
+            returns: ends_session && !errors.contains(&Errno::ENOTCONN),
         };
         self.crashes.borrow_mut().push((crash, None));
     }

@@ -39,6 +39,8 @@ pub(super) struct Crash {
     pub(super) errors: &'static [Errno],
     /// Whether it may lose locks, and keep old pages for good. A takeover does neither.
     pub(super) ends_session: bool,
+    /// Whether the mount outlives the end of its session.
+    pub(super) returns: bool,
 }
 
 pub(super) struct Round {
@@ -281,6 +283,9 @@ impl Round {
             killed: crashes
                 .iter()
                 .filter(|it| it.ends_session)
+                .map(|it| (it.via, it.since))
+                .collect(),
+            returned: (crashes.iter().filter(|it| it.returns))
                 .map(|it| (it.via, it.since))
                 .collect(),
             ..History::default()

@@ -108,6 +108,8 @@ pub(crate) struct History {
     pub(crate) lapses: Vec<Lapse>,
     /// The mounts that were killed or evicted, each with the time from which it may have been dead.
     pub(crate) killed: Vec<(Via, Duration)>,
+    /// Those of them that have outlived their eviction, and so may send their queued changes late.
+    pub(crate) returned: Vec<(Via, Duration)>,
 }
 
 #[derive(Debug, PartialEq, Eq)]

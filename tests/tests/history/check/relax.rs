@@ -10,6 +10,9 @@ const PAGE: usize = 4096;
 /// A writer reports the size of a file after its recall has lasted this long.
 const REPORT_DELAY: Duration = Duration::from_millis(250);
 
+/// A mount queues changes for at most this long after it has lost the OM.
+const LEASE: Duration = Duration::from_secs(1);
+
 /// The events that must be linearizable, sorted by start. A failed one takes effect within its interval, or not at all.
 pub(super) fn relax(history: &History) -> Vec<Event> {
     let mut events = history.events.clone();
@@ -31,6 +34,7 @@ pub(super) fn relax(history: &History) -> Vec<Event> {
         event.end = NEVER;
     }
     allow_lost_changes(&mut events, history);
+    allow_late_changes(&mut events, history);
     events.retain(|e| e.op.is_change() || !e.failed() && !matches!(e.op, Op::Sync | Op::Other(_)));
     let mut events: Vec<_> = events.iter().flat_map(|e| split_read(e, &events)).collect();
     events.sort_by_key(|e| e.start);
@@ -139,6 +143,25 @@ fn allow_lost_changes(events: &mut [Event], history: &History) {
         ignore_witnesses(events, change, until);
         if let Some((_, death)) = history.killed.iter().find(|it| it.0 == change.via) {
             ignore_reported_sizes(events, recorded, change, until.min(*death));
+        }
+    }
+}
+
+/// A mount that returns after its eviction sends the changes that it has queued before its lease ended. Other clients have
+/// gone on without them, so they take effect at any time until an fsync confirms them.
+fn allow_late_changes(events: &mut [Event], history: &History) {
+    for &(mount, since) in &history.returned {
+        for (index, change) in history.events.iter().enumerate() {
+            let until = synced_at(&history.events, index);
+            let is_late = change.via == mount
+                && change.changes()
+                && !matches!(change.op, Op::Lock(_) | Op::Unlock(_))
+                && change.start <= since + LEASE
+                && since <= until;
+            if is_late {
+                events[index].end = events[index].end.max(until);
+                ignore_witnesses(events, change, until);
+            }
         }
     }
 }

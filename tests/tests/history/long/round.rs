@@ -286,5 +286,6 @@ pub(crate) fn run<C: UnderTest>(
         lapses: lapses.finish(effect, &outage, &events),
         events,
         killed: Vec::from_iter(killed.map(|via| (via, outage.start))),
+        returned: Vec::new(),
     }
 }

@@ -39,6 +39,11 @@ def write(text):
     os.pwrite(fd, text.encode(), 0)
 
 
+def save(name, text):
+    with open(name, "w") as file:
+        file.write(text)
+
+
 def read():
     return os.pread(fd, 1 << 16, 0).decode()
 

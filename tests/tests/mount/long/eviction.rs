@@ -161,7 +161,7 @@ fn without_a_rival_a_silent_mount_keeps_its_locks_buffers_and_open_objects() {
 }
 
 #[test]
-fn an_evicted_mount_drops_all_unsent_changes_and_serves_new_work() {
+fn an_evicted_mount_drops_the_unsent_writes_of_open_files_and_serves_new_work() {
     let two = TwoMounts::start(EVICTION_TIMEOUT);
     let state = |dir: &Path| {
         let entries = fs::read_dir(dir).unwrap().map(Result::unwrap);
@@ -177,9 +177,6 @@ fn an_evicted_mount_drops_all_unsent_changes_and_serves_new_work() {
         let name = format!("try{}", attempts.next().unwrap());
         let (here, there) = (two.here.join(&name), two.there.join(&name));
         fs::create_dir(&there).unwrap();
-        for name in ["moved", "removed"] {
-            fs::write(there.join(name), "old").unwrap();
-        }
         let writers = ["wanted", "unwanted"].map(|name| open_old(&there.join(name)));
         let wanted = Program::start(&here.join("wanted"), "start(os.O_RDONLY)");
         two.cluster.await_delegation(&there);
@@ -189,9 +186,6 @@ fn an_evicted_mount_drops_all_unsent_changes_and_serves_new_work() {
         for writer in &writers {
             writer.run("write('lost')");
         }
-        fs::write(there.join("created"), bytes(1, UPLOAD)).unwrap();
-        fs::rename(there.join("moved"), there.join("target")).unwrap();
-        fs::remove_file(there.join("removed")).unwrap();
         let unborn = File::create_new(there.join("open")).unwrap();
         unborn.write_all_at(b"lost", 0).unwrap();
 

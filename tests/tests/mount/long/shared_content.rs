@@ -51,3 +51,8 @@ fn a_reader_sees_no_zeros_during_a_truncation_on_its_own_mount() {
 fn a_mount_whose_lease_has_expired_reads_the_current_content_of_an_open_file() {
     run(PAUSES, "read_after_pause");
 }
+
+#[test]
+fn a_write_waits_until_the_guard_of_a_stopped_server_has_dropped_the_old_pages() {
+    run(PAUSES, "cached_read_during_pause");
+}

@@ -12,18 +12,18 @@ use ozone_tests::{Daemon, DaemonOptions, Daemons, metrics};
 use crate::locks::program::Program;
 
 const DATANODE: usize = 1;
-const WRITER: usize = 2;
+pub(super) const WRITER: usize = 2;
 const SIZE: u64 = 3 << 20;
 
 /// A cluster with a mount of its own, and with a second one on the host `WRITER`.
-struct Site {
-    second: SecondMount,
-    cluster: Daemons,
-    network: Network,
+pub(super) struct Site {
+    pub(super) second: SecondMount,
+    pub(super) cluster: Daemons,
+    pub(super) network: Network,
 }
 
 impl Site {
-    fn start() -> Self {
+    pub(super) fn start() -> Self {
         let network = Network::new(Subnet::Loopback, WRITER);
         let mut cluster = Daemons::new(DaemonOptions::single_replica());
         cluster.set(EVICTION_KEY, &format!("{}s", EVICTION_TIMEOUT.as_secs()));
@@ -40,7 +40,7 @@ impl Site {
         }
     }
 
-    fn here(&self, path: &str) -> PathBuf {
+    pub(super) fn here(&self, path: &str) -> PathBuf {
         self.cluster.mountpoint().join("vol").join(path)
     }
 

@@ -213,3 +213,34 @@ def local_truncation():
         assert os.read(finished, 1) in allowed, f"zeros in round {n}"
     os.close(start)
     os.wait()
+
+
+def batches_of_lines():
+    """A recall lets a short burst of writes end, so both mounts write for longer than that."""
+    start = threading.Barrier(2, timeout=300)
+
+    def gather(mount, batch, count):
+        fd, buffers = os.open(mount + "/log", os.O_WRONLY | os.O_APPEND), [bytes([byte]) for byte in batch]
+        start.wait()
+        for _ in range(count):
+            assert os.writev(fd, buffers) == len(batch)
+        os.close(fd)
+
+    a, b = (mark * 999 + b"\n" for mark in (b"a", b"b"))
+    open(HERE + "/log", "w").close()
+    together((gather, HERE, a, 2000), (gather, THERE, b, 2000))
+    check_log([[a] * 2000, [b] * 2000])
+
+
+def sendfile_after_append():
+    with open(HERE + "/log", "wb") as file:
+        file.write(b"first\n")
+    reader, (output, pipe), size = os.open(THERE + "/log", os.O_RDONLY), os.pipe(), 6
+    for n in range(10):
+        line = b"%d" % n * 1500
+        with open(HERE + "/log", "ab", buffering=0) as file:
+            file.write(line)
+            os.fsync(file.fileno())
+        assert os.sendfile(pipe, reader, size, 1 << 15) == len(line), n
+        assert os.read(output, 1 << 15) == line, n
+        size += len(line)

@@ -46,3 +46,13 @@ fn a_log_that_another_mount_follows_is_buffered_between_the_reads() {
 fn a_resumed_mount_reads_the_writes_that_another_mount_began_to_buffer_during_its_pause() {
     run(PAUSES, "opener_resumes");
 }
+
+#[test]
+fn a_writev_of_many_short_buffers_is_not_interleaved() {
+    run(APPENDS, "batches_of_lines");
+}
+
+#[test]
+fn sendfile_finds_the_append_that_another_mount_has_synced() {
+    run(APPENDS, "sendfile_after_append");
+}

@@ -1,4 +1,5 @@
 """The mount THERE is paused with a file open for reading, while the mount HERE writes it."""
+import ctypes
 import os
 import signal
 import threading
@@ -62,3 +63,27 @@ def opener_resumes():
     os.stat(THERE + "/file")
     os.pwrite(writer, NEW[: len(OLD)], 0)
     assert os.pread(reader, len(OLD), 0) == NEW[: len(OLD)]
+
+
+def cached_read_during_pause():
+    """Only the server is stopped, so its guard drops the pages."""
+    pid = int(os.environ["THERE_PID"])
+    store(HERE + "/file", OLD)
+    while os.pread(fd := os.open(THERE + "/file", os.O_RDONLY), len(OLD), 0) != OLD or not is_cached(fd):
+        os.close(fd)
+    pause(pid)
+    try:
+        with open(HERE + "/file", "r+b", buffering=0) as file:
+            file.write(NEW)
+            os.fsync(file.fileno())
+        assert not is_cached(fd), "the kernel would serve the old content"
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    assert os.pread(fd, len(NEW), 0) == NEW
+
+
+def is_cached(fd):
+    """Asks `cachestat` for the number of cached pages, which needs no request to the mount."""
+    whole, counts = (ctypes.c_uint64 * 2)(), (ctypes.c_uint64 * 5)()
+    assert ctypes.CDLL(None).syscall(451, fd, whole, counts, 0) == 0
+    return counts[0] > 0

@@ -26,7 +26,7 @@ use crate::ledger::{Kind, Ledger};
 use crate::wire;
 
 /// Ends a walk towards the root, because stale locations can form a cycle.
-const MAX_DEPTH: usize = 4096;
+pub(crate) const MAX_DEPTH: usize = 4096;
 /// Most inodes that wait for the return of their leases. The OM asks for further ones when it needs the room.
 const MAX_UNCACHED: usize = 250_000;
 

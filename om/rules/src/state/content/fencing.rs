@@ -1,8 +1,8 @@
-//! The stamps that fence buffered changes (docs/adr/0007). Replicas of release 0.5.0 write them, so all must.
+//! The stamps that fence buffered changes (docs/adr/0007).
 //!
 //! An inode has one stamp for its content and one for its attributes. Apply refuses a change if another client has set
-//! the stamp after the index in the change's token. Mounts send [`ozone_proto::BUFFERED`], which always passes.
-//! They compare the content stamp before they write mapped pages back.
+//! the stamp after the index in the change's token. Under a delegation, mounts send [`ozone_proto::BUFFERED`], which always
+//! passes. After an eviction they send real tokens. They also compare the content stamp before they write mapped pages back.
 
 use ozone_proto::namespace::WriteStamp;
 use ozone_proto::om::Status;

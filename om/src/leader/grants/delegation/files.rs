@@ -173,12 +173,8 @@ impl<'a> Grantor<'a> {
                 .caching(object)
                 .filter(|id| *id != claim.session),
         );
-        join_all(
-            readers
-                .into_iter()
-                .map(|reader| grants.drop_cache(reader, object)),
-        )
-        .await;
+        let drop_cache = |reader| grants.drop_cache(reader, object);
+        join_all(readers.into_iter().map(drop_cache)).await;
         Some(granted)
     }
 
@@ -186,6 +182,9 @@ impl<'a> Grantor<'a> {
         let (grants, Some(claim)) = (self.guard.grants, self.claim(inode)) else {
             return;
         };
+        if self.may_have_inherited_pages(inode) {
+            return;
+        }
         let (mut table, session) = (grants.table.lock(), claim.session);
         // An append relies on the size in the reply.
         let is_exact = grants.is_unchanged(claim.file.object, session, self.read_stamp);
@@ -203,7 +202,18 @@ impl<'a> Grantor<'a> {
 
     /// Whether the OM would accept buffered writes to the inode.
     pub(crate) fn accepts_writes(&self, inode: &Inode) -> bool {
-        self.claim(inode).is_some()
+        self.claim(inode).is_some() && !self.may_have_inherited_pages(inode)
+    }
+
+    /// Whether a mount of which this leader has not heard may have the file open, and would miss buffered writes.
+    fn may_have_inherited_pages(&self, inode: &Inode) -> bool {
+        let grants = self.guard.grants;
+        let began_ns = grants.first.load(Ordering::Acquire);
+        inode
+            .row
+            .as_ref()
+            .is_some_and(|row| row.btime_ns < began_ns)
+            && (grants.grace).has_pages(self.guard.session(), grants.clock.monotonic())
     }
 
     fn claim(&self, inode: &Inode) -> Option<Claim> {
@@ -227,7 +237,7 @@ impl Grants {
                 object_id,
                 ..Default::default()
             }]);
-            holder.wait_acked(number, &*self.clock).await;
+            holder.wait_pages_dropped(number, &*self.clock).await;
             self.table.lock().cache_dropped(session, object_id, number);
         }
     }

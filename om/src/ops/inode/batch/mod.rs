@@ -17,14 +17,17 @@ pub(crate) use self::parts::{new_directories, new_files, plans, run_steps, trail
 pub use self::runs::{apply, apply_in_runs};
 use super::{commit, create, set_attr, unlink};
 use crate::access::rights::{Access, Mounts, Right};
-use crate::error::{Result, refuse};
+use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::leader::grants::Grantor;
 use crate::leader::grants::Leasable;
 use crate::ops::operation::{
-    Inputs, LeaseEffects, Operation, Plan, Prepare, RowBound, Space, Targets, Verb, WriteOperation,
+    ContentAccess, Inputs, LeaseEffects, Operation, Plan, Prepare, RowBound, Space, Targets, Verb,
+    WriteOperation,
 };
 use crate::state::apply::Apply;
+use crate::state::message::session_of;
+use crate::store::layout_version::Feature;
 
 /// Maximum number of parts. Each reads, writes and returns a whole inode, however small the part is.
 pub(crate) const MAX_PARTS: usize = 1000;
@@ -78,8 +81,14 @@ impl Operation for BatchRequest {
         });
         Plan {
             rows: RowBound::PerItem(self.parts.len() + items.sum::<usize>()),
+            // No recall waits for a late batch, so it recalls the delegations in its way like any other change.
+            content: self.is_late.then_some(ContentAccess::All),
+            since_layout: match self.is_late {
+                true => Feature::LateBatches.layout(),
+                false => Self::VERB.since_layout,
+            },
             effects: LeaseEffects {
-                write_back: true,
+                write_back: !self.is_late,
                 queued: true,
                 system_call: trailing_create(self).is_some(),
                 ..LeaseEffects::DEFAULT
@@ -105,6 +114,9 @@ impl Operation for BatchRequest {
         if let (Some(create), Some(created)) = (&self.create, &mut reply.created) {
             create.grant_delegations(created, grantor);
         }
+        if self.is_late {
+            return;
+        }
         for (part, outcome) in self.parts.iter().zip(&mut reply.outcomes) {
             if let Some(Part::Create(r)) = &part.change {
                 grantor.created_in_buffer(r, outcome.inode.as_mut());
@@ -125,6 +137,11 @@ impl WriteOperation for BatchRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
+        if self.is_late && !ctx.leader.evictions.admits_late(session_of(ctx.request)) {
+            let message =
+                "only a mount that this leader has evicted for a rival may send its changes late";
+            return Err(OmError::refused(Status::Fenced, message));
+        }
         for part in &mut self.parts {
             let expected = part.precondition.unwrap_or_default();
             let removed = Some(expected.removed_id).filter(|id| *id != 0);

@@ -1,13 +1,13 @@
 //! The preconditions of queued removals: after a refused change, they must not destroy another file than the mount meant.
 
 use ozone_proto::namespace::batch_part::Change as Part;
-use ozone_proto::namespace::{DirRef, InodeRow, Precondition};
+use ozone_proto::namespace::{BatchPart, DirRef, InodeRow, Precondition};
 
 use crate::error::{Result, refuse};
 use crate::ops::draft;
 use crate::state::apply::Apply;
 use crate::state::content::fencing;
-use crate::state::namespace;
+use crate::state::namespace::{self, Slot};
 
 /// Refuses `part` if the names or the content that it would destroy are not as the mount knew them.
 pub(super) fn check(part: &Part, expected: &Precondition, apply: &Apply<'_>) -> Result<()> {
@@ -28,6 +28,25 @@ pub(super) fn check(part: &Part, expected: &Precondition, apply: &Apply<'_>) -> 
     };
     let mut stamp = victim.and_then(|row| row.content_stamp);
     fencing::check_and_stamp(&mut stamp, Some(expected.content_token), apply.command)
+}
+
+/// Refuses a part of a late batch if another client has removed, replaced or written its file since the eviction.
+///
+/// The evicted session still holds a removed file. Data that went there would be freed with its release.
+pub(super) fn check_late(part: &BatchPart, apply: &Apply<'_>) -> Result<()> {
+    let file = match &part.change {
+        Some(Part::Commit(r)) => &r.r#ref,
+        Some(Part::SetAttr(r)) => &r.r#ref,
+        Some(Part::Publish(r)) => &r.r#ref,
+        _ => return Ok(()),
+    };
+    let (location, _) = namespace::ref_of(file.as_ref())?;
+    let found = namespace::find(apply, location)?;
+    if matches!(found.slot, Slot::Orphan(_) | Slot::Version(_)) {
+        return Err(refuse::stale(location.object_id));
+    }
+    let token = part.precondition.map(|it| it.content_token);
+    fencing::check_and_stamp(&mut { found.row.content_stamp }, token, apply.command)
 }
 
 /// Returns the inode that would lose `name`. Refuses any but the expected one.

@@ -55,9 +55,12 @@ pub fn apply_in_runs(
     rows: &mut BatchOverlay,
     max_run: usize,
 ) -> Result<(BatchResponse, Vec<Change>)> {
-    // An evicted mount loses its unsent changes as a whole.
+    // An evicted mount may send its changes only in its next session.
     commit::check_session(&command.begin(rows), command.session)?;
-    let mut done = Progress::default();
+    let mut done = Progress {
+        is_late: request.is_late && command.layout.has(Feature::LateBatches),
+        ..Progress::default()
+    };
     // The parts before this position have no run.
     let mut singles_end = 0;
     while let rest @ [first, ..] = &request.parts[done.outcomes.len()..]
@@ -141,6 +144,7 @@ fn find_run(
 /// The results of the parts so far.
 #[derive(Default)]
 struct Progress {
+    is_late: bool,
     outcomes: Vec<BatchOutcome>,
     changes: Vec<Change>,
     reply_bytes: usize,
@@ -170,7 +174,7 @@ impl Progress {
         let ((outcomes, inline_values), changes) = command.apply(rows, |apply| {
             apply.inline_values = self.inline_values;
             apply.reachable_dirs = std::mem::take(&mut self.reachable_dirs);
-            let outcomes = apply_parts(run, apply, self.reply_bytes);
+            let outcomes = apply_parts(run, apply, self.reply_bytes, self.is_late);
             apply.usage.is_buffered = true;
             self.reachable_dirs = std::mem::take(&mut apply.reachable_dirs);
             Ok((outcomes?, apply.inline_values))
@@ -204,9 +208,13 @@ fn apply_parts(
     run: &[BatchPart],
     apply: &mut Apply<'_>,
     mut reply_bytes: usize,
+    is_late: bool,
 ) -> Result<Vec<BatchOutcome>> {
     let mut outcomes = Vec::with_capacity(run.len());
     for part in run {
+        if is_late {
+            precondition::check_late(part, apply)?;
+        }
         let outcome = accepted(apply_part(part, apply)?);
         let file = outcome.inode.as_ref().and_then(|it| it.r#ref.as_ref());
         if let Some(file) = file.filter(|_| part.finishes) {

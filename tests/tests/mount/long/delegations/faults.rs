@@ -15,7 +15,7 @@ fn start() -> Team {
 }
 
 #[test]
-fn an_evicted_holder_sends_nothing_into_the_directory_of_the_next_holder() {
+fn the_late_changes_of_an_evicted_holder_recall_the_directory_from_the_next_holder() {
     let team = start();
     team.retry(|top| {
         let (here, there) = (team.holder.join(top), team.neighbour.join(top));
@@ -24,7 +24,7 @@ fn an_evicted_holder_sends_nothing_into_the_directory_of_the_next_holder() {
         dir.sync_all().unwrap();
         team.buffer(|| {
             fs::create_dir(here.join("free")).unwrap();
-            fs::write(here.join("free/file"), "lost").unwrap();
+            fs::write(here.join("free/file"), "late").unwrap();
             fs::write(here.join("taken"), "lost").unwrap();
         })?;
         let paused = Paused::new(team.mount.pid());
@@ -37,10 +37,13 @@ fn an_evicted_holder_sends_nothing_into_the_directory_of_the_next_holder() {
         team.buffer(|| fs::write(there.join("taken"), "kept").unwrap())?;
         drop(paused);
         assert!(dir.sync_all().is_err(), "the loss is not reported");
-        assert_eq!([names(&here), names(&there)], [["taken"]; 2]);
+        let found = names(&there);
+        assert!(found[0].starts_with(".taken.recovered-"), "{found:?}");
+        assert_eq!(found[1..], ["free", "taken"]);
+        assert_eq!(names(&here), found);
         let read = |name| fs::read_to_string(there.join(name)).unwrap();
         assert_eq!(read("taken"), "kept");
-        fs::create_dir(here.join("free")).unwrap();
+        assert_eq!([read("free/file"), read(&found[0])], ["late", "lost"]);
         fs::write(here.join("free/next"), "next").unwrap();
         assert_eq!(read("free/next"), "next");
         compare(&here, &there, "after the pause");

@@ -1,6 +1,8 @@
 //! Sends the write-back queue to the OM. Only one batch is in flight at a time, which preserves the order of changes.
 //! Changes queued meanwhile form the next batch.
 
+mod late;
+
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +15,7 @@ use ozone_common::metric;
 use ozone_macros::boxed_async;
 use tokio::sync::{oneshot, watch};
 
+use self::late::CatchUp;
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;
 use crate::cache::leases::{Leases, RequestEpoch};
@@ -31,6 +34,7 @@ use crate::settings::TICK;
 use crate::wire;
 use crate::wire::batch_part::Change;
 use crate::write_back::content::ContentWriteBack;
+use crate::write_back::recovery::Recovery;
 use crate::write_back::write_delegation::WriteDelegations;
 use crate::write_back_queue::part::{EntryName, Part};
 use crate::write_back_queue::trailing_create::TrailingCreate;
@@ -55,6 +59,8 @@ pub(crate) struct BatchSender {
     invalidator: Arc<Invalidator>,
     delegations: Arc<WriteDelegations>,
     content: Arc<ContentWriteBack>,
+    recovery: Recovery,
+    catch_up: tokio::sync::Mutex<CatchUp>,
     clock: Arc<dyn Clock>,
 }
 
@@ -87,6 +93,15 @@ impl BatchSender {
             invalidator: invalidator.clone(),
             delegations: delegations.clone(),
             content: content.clone(),
+            recovery: Recovery {
+                leases: leases.clone(),
+                inodes: inodes.clone(),
+                sessions: sessions.clone(),
+                timeouts: timeouts.clone(),
+                invalidator: invalidator.clone(),
+                clock: clock.clone(),
+            },
+            catch_up: tokio::sync::Mutex::default(),
             clock: clock.clone(),
         })
     }
@@ -113,12 +128,28 @@ impl BatchSender {
             return false;
         }
         let create = self.queue.take_trailing_create(caller, &parts);
+        if self.queue.has_expired(&parts[0]) {
+            // Its caller sends it by itself.
+            drop(create);
+            return self.send_late(caller, parts).await;
+        }
         if parts[0].cancelled {
             let issued = self.leases.request_epoch();
+            let mut state = self.catch_up.lock().await;
             for part in parts {
+                // Only the late changes of an earlier server have data.
+                if matches!(
+                    part.change.change,
+                    Some(Change::Create(_) | Change::Commit(_))
+                ) {
+                    self.recover(&part, &mut state).await;
+                }
                 self.apply_outcome(part, Err(Errno::EIO.into()), issued);
             }
             self.queue.complete_batch();
+            if self.queue.is_empty() {
+                *state = CatchUp::default();
+            }
             return true;
         }
         let (has_create, call) = (create.is_some(), BatchCall::new(self.queue.ledger()));
@@ -145,10 +176,10 @@ impl BatchSender {
             Err(FsError::Client(error)) if is_refusal(&error) => {
                 parts.iter().map(|_| Err(error.clone())).collect()
             }
-            Err(_) if self.queue.has_expired(&parts[0]) => parts
-                .iter()
-                .map(|_| Err(ClientError::SessionExpired))
-                .collect(),
+            Err(_) if self.queue.has_expired(&parts[0]) => {
+                self.queue.requeue_rest(parts);
+                return true;
+            }
             Err(error) => {
                 tracing::warn!(%error, changes = parts.len(), "changes could not be sent and stay queued");
                 self.queue.requeue_failed(parts, error);
@@ -213,7 +244,7 @@ impl BatchSender {
             parts: records,
             create: create.as_ref().map_or(0, TrailingCreate::request_id),
         };
-        let mut call = pin!(async {
+        let call = async {
             let request = create.as_ref().map(|it| it.request.clone());
             let send = namespace.batch_and_create(changes, request);
             let (outcomes, created) = watched.clone().scope(content, send).await?;
@@ -221,14 +252,8 @@ impl BatchSender {
                 create.complete(created, &self.leases);
             }
             Ok::<_, ClientError>(outcomes)
-        });
-        loop {
-            tokio::select! {
-                biased;
-                outcomes = &mut call => return (issued, outcomes.map_err(FsError::from)),
-                () = self.timeouts.expired() => self.queue.fail_waiters(Errno::ETIMEDOUT.into()),
-            }
-        }
+        };
+        (issued, self.await_reply(call).await)
     }
 
     /// Lets the flush of a file repeat its refused commit ahead of the queue, as it must after the loss of a block.
@@ -399,6 +424,23 @@ impl BatchSender {
             return Ok(());
         }
         Err(Errno::EAGAIN.into())
+    }
+}
+
+impl BatchSender {
+    /// Waits for the reply to a batch, however long it takes. Only the calls that wait for the queue time out.
+    async fn await_reply<T>(
+        &self,
+        call: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T> {
+        let mut call = pin!(call);
+        loop {
+            tokio::select! {
+                biased;
+                reply = &mut call => return Ok(reply?),
+                () = self.timeouts.expired() => self.queue.fail_waiters(Errno::ETIMEDOUT.into()),
+            }
+        }
     }
 }
 
