@@ -191,10 +191,8 @@ impl AclChange {
 }
 
 impl Ofs {
-    /// Reads the ACLs and stores the changed ones. As with setfacl(1), the later of two concurrent changes wins.
+    /// Reads the ACLs and stores the changed ones, atomically.
     pub async fn change_acl(&self, path: &OfsPath, change: &AclChange) -> Result<()> {
-        let mut inode = self.changeable(path).await?;
-        let request = change.request(&inode.row.take().unwrap_or_default())?;
-        self.set_on(&inode, request).await
+        self.edit_attributes(path, |row| change.request(row)).await
     }
 }

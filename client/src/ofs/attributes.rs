@@ -2,13 +2,17 @@
 
 use ozone_common::caller::{group_id, user_id};
 use ozone_model::native_acl::UNMAPPED;
-use ozone_proto::namespace::{Inode, SetAttrRequest};
+use ozone_proto::namespace::{Inode, InodeRow, SetAttrRequest};
+use ozone_proto::om::Status;
 
 use super::error::{OfsError, Result};
 use super::path::{Level, OfsPath};
 use super::status::FileStatus;
 use super::{Ofs, with_user_database};
 use crate::namespace::location_of;
+
+/// An edit starts again only after another client has succeeded with its own.
+const MAX_EDIT_ATTEMPTS: u32 = 100;
 
 /// New timestamps in milliseconds since the epoch. `None` leaves a timestamp unchanged.
 #[derive(Debug, Clone, Copy, Default)]
@@ -82,6 +86,30 @@ impl Ofs {
             ));
         }
         self.inode(path).await
+    }
+
+    /// Makes the change that `edit` derives from the row. If another client changes that meanwhile, `edit` runs again.
+    pub(super) async fn edit_attributes(
+        &self,
+        path: &OfsPath,
+        edit: impl Fn(&InodeRow) -> Result<SetAttrRequest>,
+    ) -> Result<()> {
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let mut inode = self.changeable(path).await?;
+            let row = inode.row.take().unwrap_or_default();
+            let change = SetAttrRequest {
+                expected_update_id: Some(row.update_id),
+                ..edit(&row)?
+            };
+            match self.set_on(&inode, change).await {
+                Err(OfsError::Client(error))
+                    if error.om_status() == Some(Status::AtomicWriteConflict)
+                        && attempts < MAX_EDIT_ATTEMPTS => {}
+                outcome => return outcome,
+            }
+        }
     }
 
     pub(super) async fn set_on(&self, inode: &Inode, change: SetAttrRequest) -> Result<()> {

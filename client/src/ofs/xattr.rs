@@ -116,7 +116,7 @@ impl FileStatus {
 }
 
 impl Ofs {
-    /// Sets an attribute. `flags` are checked before the change, and not atomically with it.
+    /// Sets an attribute. `flags` are checked atomically with the change.
     pub async fn set_xattr(
         &self,
         path: &OfsPath,
@@ -125,29 +125,24 @@ impl Ofs {
         flags: XAttrFlags,
     ) -> Result<()> {
         let name = checked_name(name)?;
-        let inode = self.changeable(path).await?;
-        let exists = inode
-            .row
-            .iter()
-            .flat_map(|row| &row.xattrs)
-            .any(|xattr| xattr.name == name);
-        if exists && !flags.replace {
-            return Err(OfsError::Refused(
-                "The attribute exists: add the flag REPLACE",
-            ));
-        }
-        if !exists && !flags.create {
-            return Err(OfsError::Refused(
-                "The attribute does not exist: add the flag CREATE",
-            ));
-        }
-        self.set_on(
-            &inode,
-            SetAttrRequest {
+        self.edit_attributes(path, |row| {
+            let exists = row.xattrs.iter().any(|xattr| xattr.name == name);
+            if exists && !flags.replace {
+                return Err(OfsError::Refused(
+                    "The attribute exists: add the flag REPLACE",
+                ));
+            }
+            if !exists && !flags.create {
+                return Err(OfsError::Refused(
+                    "The attribute does not exist: add the flag CREATE",
+                ));
+            }
+            let (name, value) = (name.clone(), value.clone());
+            Ok(SetAttrRequest {
                 set_xattrs: vec![XAttr { name, value }],
                 ..Default::default()
-            },
-        )
+            })
+        })
         .await
     }
 

@@ -28,6 +28,27 @@ pub(super) fn modes_owners_and_times_are_those_of_the_mount(cluster: &Cluster, w
     assert_eq!(fs(cluster, "-stat %u:%g /vol/modes/f"), "ann:daemon\n");
 }
 
+pub(super) fn concurrent_changes_of_an_acl_all_stay(cluster: &Cluster, web: &WebHdfs) {
+    cluster.bucket("vol", "races");
+    web.ok("PUT /vol/races/d?op=MKDIRS");
+    let add = |uid| {
+        web.ok(&format!(
+            "PUT /vol/races/d?op=MODIFYACLENTRIES&aclspec=user:{uid}:r--"
+        ))
+    };
+    std::thread::scope(|scope| {
+        for uid in 54_000..54_012 {
+            scope.spawn(move || add(uid));
+        }
+    });
+    let entries = &web.ok("GET /vol/races/d?op=GETACLSTATUS")["AclStatus"]["entries"];
+    assert_eq!(
+        entries.to_string().matches("user:54").count(),
+        12,
+        "{entries}"
+    );
+}
+
 pub(super) fn acls_change_as_with_setfacl(cluster: &Cluster, web: &WebHdfs) {
     let acl = |name: &str| {
         let status = &web.ok(&format!("GET /vol/acls/{name}?op=GETACLSTATUS"))["AclStatus"];

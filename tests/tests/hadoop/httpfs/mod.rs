@@ -32,6 +32,7 @@ fn each_operation_agrees_with_the_mount() {
         names::snapshots_are_listed_compared_and_read_only,
         attributes::modes_owners_and_times_are_those_of_the_mount,
         attributes::acls_change_as_with_setfacl,
+        attributes::concurrent_changes_of_an_acl_all_stay,
         attributes::only_user_attributes_are_open,
         rights::each_request_has_the_rights_of_its_caller,
         rights::a_group_grants_and_a_named_policy_denies,
