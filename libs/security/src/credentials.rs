@@ -112,7 +112,7 @@ impl fmt::Debug for Credentials {
     }
 }
 
-fn end_ms(certificate: &CertificateDer<'_>) -> Result<u64, CredentialError> {
+pub(crate) fn end_ms(certificate: &CertificateDer<'_>) -> Result<u64, CredentialError> {
     let seconds = parse(certificate)?.validity().not_after.timestamp();
     Ok(u64::try_from(seconds).unwrap_or(0).saturating_mul(1000))
 }

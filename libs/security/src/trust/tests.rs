@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use ozone_common::rng::OsRng;
 use ozone_proto::scm::PublicHost;
+use ozone_rpc::tls::PeerWatch;
 use rustls::pki_types::UnixTime;
 
 use super::*;
@@ -51,6 +52,25 @@ fn a_revocation_covers_later_renewals_but_no_new_certificate() {
         assert!(!accepts(&list, &om, &first));
         assert!(!accepts(&list, &om, &renewed));
         assert!(accepts(&list, &om, &cluster.issue_as(&later)));
+    }
+}
+
+#[tokio::test]
+async fn the_connection_of_a_user_ends_with_the_certificate() {
+    const LONG_AGO: u64 = 1_000_000_000_000;
+    let cluster = Cluster::new(LONG_AGO);
+    let [om, user] = [Role::Om, Role::Client].map(|role| cluster.issue(role, 3, LONG_AGO));
+    let checks = Checks::new(TrustList::default(), &om).unwrap();
+    let (_sender, checks) = tokio::sync::watch::channel(checks.into());
+    let verifier = super::verifier::Verifier {
+        checks,
+        allows_anonymous: false,
+    };
+    let end = |peer: &Credentials| verifier.distrusted(vec![peer.certificate().clone()]);
+    tokio::select! {
+        biased;
+        () = end(&om) => panic!("the connection of a server has ended"),
+        () = end(&user) => {}
     }
 }
 

@@ -1,6 +1,7 @@
 //! Verifies peers by the current trust list, at the handshake and after each change.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ozone_proto::scm::TrustList;
 use ozone_rpc::tls::{Abort, PeerWatch};
@@ -16,8 +17,8 @@ use rustls::{
 use tokio::sync::watch;
 
 use super::{roots, usable_authorities};
-use crate::credentials::{CredentialError, Credentials};
-use crate::identity::Subject;
+use crate::credentials::{CredentialError, Credentials, end_ms};
+use crate::identity::{Role, Subject};
 use crate::tls::provider;
 
 /// The checks that follow from one trust list.
@@ -89,10 +90,11 @@ impl Verifier {
 
 impl PeerWatch for Verifier {
     fn distrusted(&self, chain: Vec<CertificateDer<'static>>) -> Abort {
-        // A connection outlasts the expiry of its certificate, which the peer has usually renewed.
+        // The connection of a service outlasts the expiry of its certificate, which it has usually renewed.
         let (mut checks, connected) = (self.checks.clone(), UnixTime::now());
+        let expiry = chain.first().and_then(|leaf| end_of_access(leaf));
         // The copy has seen no change since the verifier was created, so one during the handshake counts too.
-        Box::pin(async move {
+        let revoked = async move {
             while checks.changed().await.is_ok() {
                 let current = checks.borrow_and_update().clone();
                 if let Some((leaf, authorities)) = chain.split_first()
@@ -104,8 +106,23 @@ impl PeerWatch for Verifier {
                 }
             }
             std::future::pending::<()>().await;
+        };
+        Box::pin(async move {
+            match expiry {
+                Some(end) => {
+                    let left = end.saturating_sub(Duration::from_secs(connected.as_secs()));
+                    let _ = tokio::time::timeout(left, revoked).await;
+                }
+                None => revoked.await,
+            }
         })
     }
+}
+
+/// Returns the end of a user's certificate, as the time since 1970. A user that has renewed it connects again.
+fn end_of_access(leaf: &CertificateDer<'_>) -> Option<Duration> {
+    Subject::of_certificate(leaf).filter(|it| it.role == Role::Client)?;
+    end_ms(leaf).ok().map(Duration::from_millis)
 }
 
 impl ClientCertVerifier for Verifier {
