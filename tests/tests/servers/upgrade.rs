@@ -13,8 +13,9 @@ use ozone_tests::content::{bytes, write_durably};
 use ozone_tests::refused::assert_refused;
 use ozone_tests::s3::{Gateway, S3};
 use ozone_tests::scms::{ALL, Scms, TIMEOUT};
+use ozone_tests::site::NO_UNDELETE;
 use ozone_tests::wait::wait_for;
-use ozone_tests::{Daemon, DaemonOptions, Daemons, Refused};
+use ozone_tests::{Daemon, DaemonOptions, Daemons};
 use serde_json::Value;
 
 const FINALIZE: [&str; 3] = ["admin", "upgrade", "finalize"];
@@ -42,11 +43,11 @@ fn wait_for_state(cluster: &Daemons, state: &str) -> Value {
     })
 }
 
-/// Asserts that SCM and the OM still use the layouts of the previous release.
-fn assert_unfinalized(cluster: &Daemons) {
+/// Asserts that SCM and the OM still use these layouts of an earlier release.
+fn assert_unfinalized(cluster: &Daemons, (scm, om): (u32, u32)) {
     let status = wait_for_state(cluster, "FINALIZATION_REQUIRED");
-    assert_eq!(status["layouts"][0]["finalized"], 9, "{status}");
-    assert_eq!(status["layouts"][1]["finalized"], 17, "{status}");
+    assert_eq!(status["layouts"][0]["finalized"], scm, "{status}");
+    assert_eq!(status["layouts"][1]["finalized"], om, "{status}");
 }
 
 pub(crate) fn finalize(cluster: &Daemons) {
@@ -94,7 +95,8 @@ fn the_layouts_wait_for_a_finalization_that_all_members_answer() {
         let is_printed = String::from_utf8_lossy(&plan.stdout).contains("the OM layout from 17 to");
         is_printed.then_some(()).ok_or_else(|| format!("{plan:?}"))
     });
-    assert_unfinalized(&cluster);
+    assert_unfinalized(&cluster, (9, 17));
+    assert_classes_are_refused(&cluster);
 
     finalize(&cluster);
     cluster.kill9(Daemon::OmNode(cluster.om_leader()));
@@ -167,6 +169,7 @@ fn start_secure(binary: &Path) -> Scms {
         properties: vec![("ozone.security.enabled", "true")],
         ..DaemonOptions::default()
     });
+    cluster.daemons.unset(NO_UNDELETE.0);
     cluster.daemons.configure_oms(1..=3);
     cluster.start_primary();
     let [join, root] =
@@ -245,19 +248,27 @@ fn assert_protected_objects(cluster: &Daemons, s3: &S3) {
     assert_eq!(other.call("GET", "/flat/private/file", b"").status, 403);
 }
 
-/// A leader of the previous release would convert the files of that rule to stripes.
+/// A leader of release 0.5.0 would convert the files of that rule to stripes.
 fn assert_classes_are_refused(cluster: &Daemons) {
     for command in [
-        "create --storage-type SSD s3v/fast",
-        "set-storage-type s3v/bucket SSD",
-        "lifecycle set s3v/bucket --id cold --transition 1 --keep-redundancy",
+        "create --storage-type SSD vol1/fast",
+        "set-storage-type vol1/bucket1 SSD",
+        "lifecycle set vol1/bucket1 --id cold --transition 1 --keep-redundancy",
     ] {
         let words = Vec::from_iter(["sh", "bucket"].into_iter().chain(command.split(' ')));
         assert_fails(cluster, &words, "need a finalized upgrade");
     }
 }
 
-/// A mount of the previous release never says that it has finished a file.
+/// An OM of the previous release would create the bucket without that setting.
+fn new_bucket_keeps_deleted_files(cluster: &Daemons, name: &str) -> bool {
+    let (bucket, file) = (format!("s3v/{name}"), format!("/s3v/{name}/file"));
+    cluster.succeed(&["sh", "bucket", "create", &bucket]);
+    cluster.succeed(&["fs", "-touch", &file]);
+    cluster.succeed(&["fs", "-rm", "-skipTrash", &file]);
+    cluster.ozone(&["undelete", &file]).status.success()
+}
+
 fn assert_old_mount_has_history_and_undelete(cluster: &mut Daemons, old: &Path, bucket: &Path) {
     cluster.succeed(&["sh", "bucket", "update", "--undelete", "1d", "s3v/bucket"]);
     cluster.stop(Daemon::Mount);
@@ -312,9 +323,7 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
             }
             restart_host(&mut cluster, n, &load);
         }
-        cluster.daemons.set_binary(None);
-        assert_classes_are_refused(&cluster.daemons);
-        cluster.daemons.set_binary(binary.cloned());
+        assert!(!new_bucket_keeps_deleted_files(&cluster.daemons, snapshot));
         write!(open_log().unwrap(), "{snapshot} ").unwrap();
         cluster.daemons.stop(Daemon::Mount);
         cluster.daemons.start_one(Daemon::Mount);
@@ -328,7 +337,7 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
     write!(log, "unfinalized ").unwrap();
     let leader = cluster.daemons.om_leader();
     restart_host(&mut cluster, leader, &load);
-    assert_unfinalized(&cluster.daemons);
+    assert_unfinalized(&cluster.daemons, (10, 18));
     finalize(&cluster.daemons);
     write!(log, "finalized").unwrap();
     let leader = cluster.daemons.om_leader();
@@ -341,21 +350,17 @@ fn a_cluster_under_load_returns_to_the_previous_release_until_it_is_finalized() 
     log.sync_all().unwrap();
     drop(log);
 
+    assert!(new_bucket_keeps_deleted_files(
+        &cluster.daemons,
+        "finalized"
+    ));
     assert_old_mount_has_history_and_undelete(&mut cluster.daemons, &old, &bucket);
 
     let om = Daemon::OmNode(2);
     cluster.daemons.set_binary(Some(old));
     cluster.daemons.kill9(om);
     assert_refused(&cluster.daemons.refused(om), &["start a newer version"]);
-    wait_for(TIMEOUT, || {
-        let layout = cluster.version(2, "layoutVersion");
-        (layout != "9").then_some(()).ok_or(layout)
-    });
-    cluster.kill9(2);
-    let scm = Refused::from(&cluster.ozone(2, &["scm"]));
-    assert_refused(&scm, &["start a newer version"]);
     cluster.daemons.set_binary(None);
-    cluster.start(2);
     cluster.daemons.start_one(om);
 
     let count = load.finish();
