@@ -14,7 +14,9 @@ use crate::support::ROOT;
 #[tokio::test(flavor = "multi_thread")]
 async fn the_locking_session_must_belong_to_the_calling_client() {
     let dir = tempfile::tempdir().unwrap();
-    let options = om_options(dir.path(), "127.0.0.1:1".parse().unwrap());
+    let mut options = om_options(dir.path(), "127.0.0.1:1".parse().unwrap());
+    let without_acls = [("ozone.acl.enabled", "false")];
+    options.config = options.config.with(without_acls).unwrap();
     let om = OmServer::start(options).await.unwrap();
     let (owner, other) = (1, 2);
     let opened = call(&om, owner, Body::OpenSession(Default::default())).await;

@@ -20,7 +20,7 @@ fn a_large_directory_lists_each_name_once() {
     for n in 0..2500 {
         fs::write(root.join(format!("many/{n:05}")), "x").unwrap();
     }
-    // A file and the directory that hides it, more than a page apart in key order.
+    // A file and the directory of the same name, more than a page apart in key order.
     fixture.put("many/01000", b"");
     for n in 0..1200 {
         fixture.put(&format!("many/01000-{n:04}"), b"");
@@ -33,8 +33,9 @@ fn a_large_directory_lists_each_name_once() {
     names.sort();
     let count = names.len();
     names.dedup();
-    assert_eq!((count, names.len()), (3700, 3700));
+    assert_eq!((count, names.len()), (3701, 3701));
     assert!(root.join("many/01000").is_dir());
+    assert!(names.iter().any(|it| it == "01000␛file"));
 }
 
 #[test]
