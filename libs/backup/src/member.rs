@@ -1,5 +1,6 @@
 //! The backups of a running OM or SCM, and their schedule.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use uuid::Uuid;
 use crate::error::{BackupError, Result, at};
 use crate::repository::{Location, Repository};
 use crate::series::Series;
-use crate::source::{Keys, ServerDirs, total_bytes};
+use crate::source::{Keys, ServerDirs, SourceFile, total_bytes};
 
 /// The age of a member at its first backup, and the time for a backup that is due at a start. At most one interval.
 const GRACE: Duration = Duration::from_secs(600);
@@ -327,16 +328,40 @@ impl Backups {
             .collect();
         let pruned = pruned
             .and_then(|()| repository.prune_former(&info.cluster_id, &info.service, &members));
+        let copied = self.copy_to_data_disk(&info, &files);
         self.refresh(&series)?;
-        self.status.lock().failure = pruned
-            .err()
-            .map(|error| format!("cannot delete old backups: {error}"));
+        let pruned = pruned.map_err(|error| format!("cannot delete old backups: {error}"));
+        let copied = copied.map_err(|error| format!("no data disk takes a copy: {error}"));
+        self.status.lock().failure = pruned.and(copied).err();
         tracing::info!(
             id = info.id,
             added_bytes = info.added_bytes,
             "backup complete"
         );
         Ok(info)
+    }
+
+    /// Keeps the backup on one data disk too, as long as no other member has the database. Fails if none of them takes it.
+    fn copy_to_data_disk(&self, info: &BackupInfo, files: &[SourceFile]) -> Result<()> {
+        let mut places = self.location.on_data_disks(&self.member.dirs);
+        // Only a key that `ozone init` has shown to the operator can open the copy after the loss of this disk.
+        places.retain(|it| it.key_file().is_some_and(Path::exists));
+        let (mut is_needed, mut outcome) = (self.peers().is_empty(), Ok(()));
+        for place in places {
+            let repository = place.open_with(2 * DISK_RESERVE, self.stop.clone())?;
+            let series = repository.series_of(self.member.service, self.member.id);
+            if is_needed {
+                let added = series.add(info.clone(), files);
+                is_needed = added.is_err();
+                let pruned = series.prune(1).and_then(|()| {
+                    repository.prune_former(&info.cluster_id, &info.service, &[self.member.id])
+                });
+                outcome = added.and(pruned);
+            } else if let Err(error) = series.remove() {
+                tracing::warn!(%place, %error, "cannot delete an outdated copy of the backups");
+            }
+        }
+        outcome
     }
 
     fn refresh(&self, series: &Series) -> Result<Vec<BackupInfo>> {

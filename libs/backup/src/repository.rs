@@ -2,10 +2,12 @@
 
 use std::collections::HashSet;
 use std::fmt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ozone_common::config::Config;
+use ozone_common::mount_table::pool_of;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -16,6 +18,7 @@ use crate::source::ServerDirs;
 use crate::store::{Directory, S3, Store};
 
 const DIR: &str = "ozone.backup.dir";
+const DISKS: &str = "hdds.datanode.dir";
 const KEY_FILE: &str = "ozone.backup.key.file";
 /// The series of former members and keys that a service keeps: those of two restores or new keys, with three members.
 const KEPT_FORMER: usize = 6;
@@ -57,6 +60,35 @@ impl Location {
             false => dirs.db.with_file_name("backups"),
         };
         Ok(Self::new(Place::Local(dir), config))
+    }
+
+    /// Returns the places for a copy of the backups, if these share the filesystem of the database: one on each data disk
+    /// of this host that does not. They are encrypted, because data disks leave the host when they are replaced. Blocks.
+    pub fn on_data_disks(&self, dirs: &ServerDirs) -> Vec<Self> {
+        let Place::Local(dir) = &self.place else {
+            return Vec::new();
+        };
+        let own = pool(&dirs.db);
+        if pool(dir) != own {
+            return Vec::new();
+        }
+        let key_file = self.key_file.clone();
+        let key_file = key_file.unwrap_or_else(|| dir.with_extension("key"));
+        // A host may have no datanode.
+        let disks = self.config.get_dirs(DISKS).unwrap_or_default().into_iter();
+        // The directory of a disk that is not mounted lacks that file.
+        let apart = disks.filter(|it| it.join("hdds/VERSION").exists() && pool(it) != own);
+        let on_disk = |disk: PathBuf| Self {
+            place: Place::Local(disk.join("backups")),
+            key_file: Some(key_file.clone()),
+            config: self.config.clone(),
+        };
+        apart.map(on_disk).collect()
+    }
+
+    /// Returns the file with the key, if the backups are encrypted.
+    pub fn key_file(&self) -> Option<&Path> {
+        self.key_file.as_deref()
     }
 
     /// Fails if a server could not open its location. Writes nothing, and needs a blocking thread of a runtime.
@@ -184,6 +216,12 @@ impl Location {
             stop,
         })
     }
+}
+
+/// Names the filesystem that has `path`, or will have it once it is created.
+fn pool(path: &Path) -> Option<String> {
+    let of_existing = |it: &Path| Some(pool_of(it, it.metadata().ok()?.dev()));
+    path.ancestors().find_map(of_existing)
 }
 
 impl fmt::Display for Location {

@@ -4,6 +4,7 @@
 
 mod account;
 mod agent;
+mod backup_key;
 mod control;
 pub(crate) mod credentials;
 pub(crate) mod discovery;

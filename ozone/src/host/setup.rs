@@ -22,7 +22,7 @@ use super::restore::RestoreArgs;
 use super::service::{Service, port};
 use super::site::{Host, HostArgs, Plan};
 use super::token::{self, Kind};
-use super::{block_on, fstab, members, preflight, settings, systemd};
+use super::{backup_key, block_on, fstab, members, preflight, settings, systemd};
 use crate::{output, up};
 
 pub(super) const JOIN_PORT_KEY: &str = "ozone.scm.security.service.address";
@@ -99,6 +99,7 @@ pub(crate) fn init(args: &InitArgs, given: &Config) -> Result<()> {
     let _lock = prepare(&plan)?;
     let host = create(&plan, restore)?;
     finish(&host, args)?;
+    backup_key::offer(&host)?;
     print_invitations(&host)?;
     if restore.is_requested() {
         output::line(

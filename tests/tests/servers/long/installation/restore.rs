@@ -113,3 +113,39 @@ fn backups_and_data_disks_restore_the_cluster_on_empty_hosts() {
     hosts.run(5, &each("dd of=last$n conv=fsync; cmp old$n last$n"));
     assert_three_managers(&hosts, 8);
 }
+
+#[test]
+fn a_sole_manager_survives_the_loss_of_its_metadata_disk() {
+    const ONE_COPY: &str =
+        "--set ozone.server.default.replication=ONE --set ozone.scm.min.replication=ONE";
+    const FILE: &str = "/mnt/ozone/s3v/work/file";
+    let count_copies = "find /srv/disk?/backups -path '*/manifests/*' | wc -l";
+    let mut hosts = Hosts::new(3);
+    let init = page("The first host");
+    let printed = hosts.run(1, &format!("{} {ONE_COPY} --mount /mnt/ozone", init.trim()));
+    let mut lines = printed
+        .lines()
+        .skip_while(|it| !it.contains("Keep its key"));
+    let key = lines.nth(1).expect(&printed).trim();
+    assert!(hosts.run(1, "ozone init").contains(key));
+    hosts.run(1, &page("First steps"));
+    hosts.run(1, &format!("{CONTENT} | dd of={FILE} conv=fsync"));
+    hosts.run(1, "ozone admin backup create");
+    hosts.run(1, "! grep -r 'PRIVATE KEY' /srv/disk1");
+    hosts.crash(1);
+
+    for disk in DISKS {
+        hosts.copy(disk, 1, 2);
+    }
+    hosts.run(2, &format!("echo {key} >/srv/backup.key"));
+    let restore = commands_under("docs/operations/backups.md", "A sole manager");
+    let printed = hosts.run(2, &format!("{} --mount /mnt/ozone", restore.trim()));
+    hosts.run(2, &format!("{CONTENT} | cmp - {FILE}"));
+    hosts.eventually(2, "ozone admin fsck --accept-losses");
+
+    hosts.run(2, "rm -r /srv/disk1/backups; ozone admin backup create");
+    assert_ne!(hosts.run(2, count_copies), "0\n");
+    hosts.run(3, &join(SERVER, &printed, 0));
+    let deleted = format!("ozone admin backup create; test $({count_copies}) = 0");
+    hosts.eventually(2, &deleted);
+}
