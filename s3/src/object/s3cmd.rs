@@ -16,8 +16,8 @@ use s3s::{S3Error, S3ErrorCode, S3Result};
 use crate::body::download::content;
 
 const ATTRIBUTES: &str = "s3cmd-attrs";
-/// The most that a HEAD reads. It is the largest file that s3cmd sends in one PUT.
-const MAX_BYTES: u64 = 15 << 20;
+/// The most that a HEAD reads.
+const MAX_BYTES: u64 = 1 << 30;
 
 /// Whether a HEAD may be from s3cmd, and would find no MD5. Unlike SDKs, s3cmd has no `User-Agent`.
 pub(super) fn needs_md5(headers: &HeaderMap, key: &KeyInfo) -> bool {
@@ -26,25 +26,34 @@ pub(super) fn needs_md5(headers: &HeaderMap, key: &KeyInfo) -> bool {
             .get(ACCEPT_ENCODING)
             .is_some_and(|it| it == "identity")
         && (key.etag().ends_with('-') || key.etag().ends_with("-0"))
-        && (1..=MAX_BYTES).contains(&key.data_size)
+        && key.data_size > 0
         && key.metadata.iter().all(|pair| pair.key != ATTRIBUTES)
 }
 
 /// Reads the file, and adds its MD5 to the metadata of `key`.
+///
+/// A large file gets a text that equals no MD5, so that s3cmd copies it. That text differs between files, because s3cmd
+/// copies one local file to all names that have the same MD5.
 pub(super) async fn add_md5(
     key: &mut KeyInfo,
     reader: Option<FileReader>,
     memory: Memory,
 ) -> S3Result<()> {
-    let (mut body, mut digest) = (content(reader, 0..key.data_size, memory).await?, Md5::new());
-    while let Some(data) = body.next().await {
-        digest.update(
-            &data.map_err(|error| S3Error::with_source(S3ErrorCode::ServiceUnavailable, error))?,
-        );
-    }
+    let mut digest = Md5::new();
+    let prefix = if key.data_size > MAX_BYTES {
+        digest.update(format!("{} {}", key.etag(), key.key_name).as_bytes());
+        "unknown_"
+    } else {
+        let mut body = content(reader, 0..key.data_size, memory).await?;
+        let unavailable = |error| S3Error::with_source(S3ErrorCode::ServiceUnavailable, error);
+        while let Some(data) = body.next().await {
+            digest.update(&data.map_err(unavailable)?);
+        }
+        ""
+    };
     key.metadata.push(KeyValue {
         key: ATTRIBUTES.to_owned(),
-        value: Some(format!("md5:{}", hex::encode(digest.finalize()))),
+        value: Some(format!("md5:{prefix}{}", hex::encode(digest.finalize()))),
     });
     Ok(())
 }

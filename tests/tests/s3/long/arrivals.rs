@@ -133,12 +133,23 @@ fn s3cmd_downloads_an_edit_that_keeps_the_size() {
     );
     fs::create_dir(&backup).unwrap();
     let sync = || s3.s3cmd(&["sync", &format!("s3://{bucket}/"), backup.to_str().unwrap()]);
-    for text in ["old", "new"] {
-        fs::write(&file, text).unwrap();
-        assert!(sync().contains("download"));
-        assert_eq!(fs::read_to_string(backup.join("key")).unwrap(), text);
+    for size in [3, 16 << 20] {
+        for seed in [1, 2] {
+            let data = content::bytes(seed, size);
+            fs::write(&file, &data).unwrap();
+            assert!(sync().contains("download"), "{size} bytes");
+            assert!(fs::read(backup.join("key")).unwrap() == data);
+        }
+        assert!(!sync().contains("download"));
     }
-    assert!(!sync().contains("download"));
+
+    for (path, first) in [(&file, b"a"), (&backup.join("key"), b"b")] {
+        fs::write(path, first).unwrap();
+        open(path).set_len((1 << 30) + 1).unwrap();
+    }
+    let from = format!("s3://{bucket}/");
+    let planned = s3.s3cmd(&["sync", "--dry-run", &from, backup.to_str().unwrap()]);
+    assert!(planned.contains("download"), "{planned}");
 }
 
 #[test]
