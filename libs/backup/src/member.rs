@@ -1,6 +1,5 @@
 //! The backups of a running OM or SCM, and their schedule.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -343,11 +342,13 @@ impl Backups {
 
     /// Keeps the backup on one data disk too, as long as no other member has the database. Fails if none of them takes it.
     fn copy_to_data_disk(&self, info: &BackupInfo, files: &[SourceFile]) -> Result<()> {
-        let mut places = self.location.on_data_disks(&self.member.dirs);
         // Only a key that `ozone init` has shown to the operator can open the copy after the loss of this disk.
-        places.retain(|it| it.key_file().is_some_and(Path::exists));
+        let key_file = self.location.key_file_of_copies();
+        if !key_file.is_some_and(|it| it.exists()) {
+            return Ok(());
+        }
         let (mut is_needed, mut outcome) = (self.peers().is_empty(), Ok(()));
-        for place in places {
+        for place in self.location.on_data_disks(&self.member.dirs) {
             let repository = place.open_with(2 * DISK_RESERVE, self.stop.clone())?;
             let series = repository.series_of(self.member.service, self.member.id);
             if is_needed {

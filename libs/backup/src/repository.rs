@@ -72,18 +72,24 @@ impl Location {
         if pool(dir) != own {
             return Vec::new();
         }
-        let key_file = self.key_file.clone();
-        let key_file = key_file.unwrap_or_else(|| dir.with_extension("key"));
         // A host may have no datanode.
         let disks = self.config.get_dirs(DISKS).unwrap_or_default().into_iter();
         // The directory of a disk that is not mounted lacks that file.
         let apart = disks.filter(|it| it.join("hdds/VERSION").exists() && pool(it) != own);
         let on_disk = |disk: PathBuf| Self {
             place: Place::Local(disk.join("backups")),
-            key_file: Some(key_file.clone()),
+            key_file: self.key_file_of_copies(),
             config: self.config.clone(),
         };
         apart.map(on_disk).collect()
+    }
+
+    /// Returns the file with the key of [those copies](Self::on_data_disks). It may not exist.
+    pub(crate) fn key_file_of_copies(&self) -> Option<PathBuf> {
+        let Place::Local(dir) = &self.place else {
+            return None;
+        };
+        self.key_file.clone().or(Some(dir.with_extension("key")))
     }
 
     /// Returns the file with the key, if the backups are encrypted.
