@@ -51,7 +51,7 @@ help:
 	@echo '             SEEDS=5000  runs of the simulation'
 	@echo '             SEED=       seed of a run to reproduce; by default, each test picks a new seed and prints it'
 	@echo 'make advisories   check the libraries against the RustSec database'
-	@echo 'make docs    regenerate the references of metrics, commands and settings, and recon/openapi.json'
+	@echo 'make docs    regenerate the references of metrics, commands and settings, and services/recon/openapi.json'
 	@echo 'make manual  build the manual in dist/manual'
 	@echo 'make dist    build a binary tarball and a Debian package in dist'
 	@echo '             PGO=no   compiles once instead of twice, and needs no FUSE, but small requests are slower'
@@ -110,10 +110,10 @@ aarch64:
 lint: setup
 	@scripts/setup.sh lint
 	cargo fmt --all --check
-	grep -rlE '^#!.*(bash|/sh)|^# shellcheck shell' .ci deploy findings scripts tests | xargs shellcheck -x -P SCRIPTDIR --severity=warning
+	grep -rlE '^#!.*(bash|/sh)|^# shellcheck shell' .ci deploy scripts tests | xargs shellcheck -x -P SCRIPTDIR --severity=warning
 	$(LINT_TOOLS)/bin/ruff check --no-cache --config .config/ruff.toml
-	PYTHONPATH=$(LINT_TOOLS) python3 -m mypy --cache-dir "$(CARGO_TARGET_DIR)/mypy" scripts findings
-	cd recon/console && npm ci --silent --include=dev --ignore-scripts --prefer-offline && npm run --silent check
+	PYTHONPATH=$(LINT_TOOLS) python3 -m mypy --cache-dir "$(CARGO_TARGET_DIR)/mypy" scripts tests/upstream
+	cd services/recon/console && npm ci --silent --include=dev --ignore-scripts --prefer-offline && npm run --silent check
 	$(BUILD_ENV) cargo clippy --workspace --all-targets -- -D warnings
 
 docs: setup
@@ -123,12 +123,12 @@ docs: setup
 
 deny:
 	@scripts/setup.sh deny
-	cargo deny --all-features check bans licenses sources
+	cargo deny --config .config/deny.toml --all-features check bans licenses sources
 
 # Not part of the tests: it downloads RustSec's database, so its result changes without a commit.
 advisories:
 	@scripts/setup.sh deny
-	cargo deny --all-features check advisories
+	cargo deny --config .config/deny.toml --all-features check advisories
 
 check: setup lint
 	cargo test --workspace --lib --bins

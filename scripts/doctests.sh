@@ -4,8 +4,8 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 # Every second fence opens a block.
-crates=$(grep -rE --include='*.rs' --exclude-dir={.git,target,node_modules,patches} '^\s*//[/!] *```' . |
-  awk -F: '++fences[$1] % 2 && !/```(text|sh)$/ && sub("/src/.*", "", $1) { print $1 }' | sort -u)
+crates=$(grep -rE --include='*.rs' --exclude-dir={.git,target,node_modules,fastant} '^\s*//[/!] *```' . |
+  awk -F: '++fences[$1] % 2 && !/```(text|sh)$/ && sub("/(src|harness)/.*", "", $1) { print $1 }' | sort -u)
 status=0
 for crate in $crates; do
   cargo test --doc --manifest-path "$crate/Cargo.toml" || status=1

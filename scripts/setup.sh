@@ -271,7 +271,7 @@ install acl attr curl e2fsprogs git iproute2 openssl procps protobuf-compiler py
 # The console's tests. Chromium draws no text without a font.
 install chromium fonts-dejavu-core
 install_java client
-# tests/src/s3/tools.rs uses this copy.
+# tests/harness/s3/tools.rs uses this copy.
 install_from_pypi boto3 "${BOTO3[@]}"
 # Any version of these is sufficient.
 for client in aws:awscli s3cmd:s3cmd rclone:rclone; do
@@ -294,6 +294,6 @@ require_from_conda minio-client mc
 install_from_pypi moving-in deltalake==1.8.0 "$PYARROW" dvc==3.68.0 dvc-s3==3.3.0
 # The model with which Amazon's consumers parse events. tests/s3/webhooks.py uses it.
 install_from_pypi events aws-lambda-powertools==3.42.3 pydantic==2.14.4
-# An issuer of tokens, and the programs that exchange them. tests/tests/s3/sign_in.rs runs them.
+# An issuer of tokens, and the programs that exchange them. tests/cluster/s3/sign_in.rs runs them.
 install_environment sign-in bin/kube-apiserver kubernetes-server=1.34 etcd rclone=1.73
 install_from_pypi sign-in/python "${BOTO3[@]}" "$PYARROW" obstore==0.12.1

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a command, usually `cargo nextest run`, with a pool of the clusters that tests share (tests/src/cluster/pool.rs).
+# Runs a command, usually `cargo nextest run`, with a pool of the clusters that tests share (tests/harness/cluster/pool.rs).
 #
 # The pool gets its own mount namespace, so that its mounts end with it. Each test copies that namespace when it starts,
 # and receives the mounts of later clusters because they are marked as shared.

@@ -9,7 +9,6 @@ mod drafts;
 pub mod errno;
 pub mod error;
 mod health;
-pub mod history;
 pub mod inode_numbers;
 pub mod journal;
 pub mod namespace;
@@ -17,6 +16,7 @@ pub mod objects;
 pub mod ofs;
 mod om;
 pub mod session;
+pub mod snapshot_search;
 pub mod timesheet;
 pub mod tokens;
 

@@ -16,5 +16,5 @@ pub mod workers;
 
 pub use error::{OmError, Result};
 pub use ozone_om_rules::{access, error, state, store};
-pub use ozone_tables as tables;
+pub use ozone_om_schema as tables;
 pub use server::{OmOptions, OmServer};

@@ -32,7 +32,7 @@ call() {
   pod=$(kubectl get pods -l app.kubernetes.io/name=ozone-csi,app.kubernetes.io/component=controller -o 'jsonpath={.items[0].metadata.uid}')
   sockets=/var/lib/kubelet/pods/$pod/volumes/kubernetes.io~empty-dir/socket
   eventually test -S "$sockets/csi.sock"
-  protoc -I csi/protos csi.proto --encode "csi.v1.${method}Request" <<<"$2" >"$work/request"
+  protoc -I services/csi/protos csi.proto --encode "csi.v1.${method}Request" <<<"$2" >"$work/request"
   length=$(stat -c %s "$work/request")
   # gRPC puts five bytes before a message. The whole path of the socket is too long for an address.
   { printf '%b' "$(printf '\\x%02x' 0 0 0 $((length >> 8)) $((length & 255)))" && cat "$work/request"; } |
@@ -40,7 +40,7 @@ call() {
       curl -sS --noproxy '*' --unix-socket csi.sock --http2-prior-knowledge -H 'content-type: application/grpc' -H 'te: trailers' \
       --data-binary @- --dump-header "$work/headers" --output "$work/reply" "http://localhost/csi.v1.Controller/$method"
   [[ -s $work/reply ]] || fail "$method: $(cat "$work/headers")"
-  tail -c +6 "$work/reply" | protoc -I csi/protos csi.proto --decode "csi.v1.$3"
+  tail -c +6 "$work/reply" | protoc -I services/csi/protos csi.proto --decode "csi.v1.$3"
   rm -r "$work"
 }
 

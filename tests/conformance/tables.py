@@ -1,4 +1,4 @@
-"""Spark's side of tests/tests/hadoop/spark.rs: `tables.py BUCKET_URI SETTINGS_AS_JSON`.
+"""Spark's side of tests/cluster/hadoop/spark.rs: `tables.py BUCKET_URI SETTINGS_AS_JSON`.
 
 Each line of stdin names a step and its arguments. The reply is `done`, and a failed step ends the process.
 """

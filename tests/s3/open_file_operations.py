@@ -19,7 +19,7 @@ UNRELATED = (
     "listen_bucket_notification",
     # They act only after a restore of the OM, or the loss of a datanode.
     *("job follow-moves", "job missing-copies"),
-    # It acts only on a mount that reaches no datanode: see tests/tests/mount/long/stalls.rs.
+    # It acts only on a mount that reaches no datanode: see tests/cluster/mount/long/stalls.rs.
     "job stall-watch",
     # They run beside all cases.
     *("job session-watch", "job reclaim", "job drafts", "job draft-expiry", "job prefix-index", "job empty-trash"),

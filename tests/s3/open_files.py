@@ -194,7 +194,7 @@ def shell_verbs(command):
 
 def unclassified():
     """Returns the operations of the product that have no case."""
-    gateway = (SOURCES / "s3/src/server/operations.rs").read_text()
+    gateway = (SOURCES / "services/s3/src/server/operations.rs").read_text()
     workers = "".join(it.read_text() for it in (SOURCES / "om/src/workers").rglob("*.rs"))
     kinds = [
         [xform_name(it) for it in re.findall(r'[("](\w+)Input[)"]', gateway)],

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The hosts and users of the site. tests/tests/site/site.rs has the same numbers.
+# The hosts and users of the site. tests/cluster/site/site.rs has the same numbers.
 
 # shellcheck disable=SC2034 # The steps use them.
 readonly MANAGERS=(1 2 3) SERVERS=(1 2 3 4 5 6) EDGE=9

@@ -206,7 +206,7 @@ fn range(ino: u64, start: u64, length: u64) -> [u8; 24] {
 /// Sends a store of one byte from the null address. The kernel raises its size of the file, and then fails with EFAULT.
 ///
 /// An empty store leaves the size, and a real byte could overwrite a newer one in the page cache. See
-/// findings/fuse-discards-a-new-size.sh.
+/// tests/upstream/fuse-discards-a-new-size.sh.
 fn store_unreadable_byte(device: &File, node: u64, offset: u64) -> io::Error {
     // `fuse_notify_store_out`: node id, offset, length and padding.
     let mut store = [0; 24];

@@ -27,7 +27,7 @@ impl Release {
     }
 
     /// Whether the write-back of a mapped page can clear a cached write that extends it
-    /// (findings/fuse-write-back-clears-a-write.sh). Linux 6.18 does, and 7.3 does not. Before 6.16, FUSE wrote back a copy of the page.
+    /// (tests/upstream/fuse-write-back-clears-a-write.sh). Linux 6.18 does, and 7.3 does not. Before 6.16, FUSE wrote back a copy of the page.
     pub(crate) fn clears_cached_writes(self) -> bool {
         self.may_be_in((6, 16)..=(7, 2))
     }

@@ -16,7 +16,7 @@ static CLAIMED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 /// This process's claim on the directory of a database, until dropped.
 ///
 /// RocksDB rotates and deletes its info logs before it takes its lock, so even an open that it refuses disturbs the
-/// holder (`findings/rocksdb-refused-open-rotates-log.sh`). Its lock still decides between simultaneous starts.
+/// holder (`tests/upstream/rocksdb-refused-open-rotates-log.sh`). Its lock still decides between simultaneous starts.
 pub(crate) struct Claim(PathBuf);
 
 impl Claim {

@@ -18,9 +18,9 @@ mod apply;
 mod checkpoint;
 mod config;
 mod connect;
+mod divergence;
 mod error;
 mod group;
-mod history;
 mod host;
 mod log;
 mod machine;
@@ -36,12 +36,12 @@ pub use config::{
     ServiceConfig,
 };
 pub use connect::{ChannelConnect, Connect, PlainConnect};
+pub use divergence::{Survivor, force_sole_member, incarnation, replaced_copies};
 pub use error::{RaftError, Result};
 pub use group::{
     CORRUPT_MARK, Comparison, DISK_RESERVE, DIVERGED_MARK, Directories, Group, GroupStatus,
     Leadership, LogPosition, MAX_COMMAND_BYTES, Member, MemberRole, Tenure,
 };
-pub use history::{Survivor, force_sole_member, incarnation, replaced_copies};
 pub use host::{CloseMode, RaftHost};
 pub use log::{check_log_format, commands_in_log, find_in_log};
 pub use machine::{ApplyBatch, Command, Pinned, StateMachine, StateMachineError, TableChecksum};

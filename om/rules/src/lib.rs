@@ -8,4 +8,4 @@ pub mod error;
 pub mod state;
 pub mod store;
 
-use ozone_tables as tables;
+use ozone_om_schema as tables;

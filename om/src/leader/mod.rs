@@ -27,13 +27,13 @@ use dashmap::DashMap;
 use ozone_common::in_flight::InFlight;
 use ozone_kv::{Keys, Machine};
 use ozone_model::StoragePolicy;
+use ozone_om_schema::{DeliveryKey, LastSnapshotKey};
 use ozone_proto::epoch::Position;
 use ozone_proto::namespace::{
     Change, DirRef, InodeRef, Moment, OpenHolders, Replication, SessionRow,
 };
 use ozone_proto::om::KeyArgs;
 use ozone_raft::Tenure;
-use ozone_tables::{DeliveryKey, LastSnapshotKey};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 

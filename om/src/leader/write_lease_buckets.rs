@@ -2,8 +2,8 @@
 
 use dashmap::DashMap;
 use ozone_kv::Keys;
+use ozone_om_schema::{FileId, WriteLeaseKey};
 use ozone_proto::ids::{BucketId, ObjectId};
-use ozone_tables::{FileId, WriteLeaseKey};
 
 use crate::error::Result;
 use crate::store::rows::Rows;

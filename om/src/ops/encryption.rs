@@ -1,6 +1,7 @@
 //! ManageKeys and StoreNamedKey: the named keys of encryption at rest. None is ever removed or replaced.
 
 use ozone_kv::Keys;
+use ozone_om_schema::NamedKeyId;
 use ozone_proto::encryption::manage_keys_request::Change;
 use ozone_proto::encryption::{
     KeyGrant, ManageKeysRequest, ManageKeysResponse, StoreNamedKeyRequest, StoreNamedKeyResponse,
@@ -8,7 +9,6 @@ use ozone_proto::encryption::{
 };
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
-use ozone_tables::NamedKeyId;
 
 use crate::access::admins::ACL_KEY;
 use crate::access::rights::Access;

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use ozone_kv::KeyCodec;
+use ozone_om_schema::UploadKey;
 use ozone_proto::namespace::{ApplyLifecycleRequest, ApplyLifecycleResponse};
 use ozone_proto::om::Status;
-use ozone_tables::UploadKey;
 
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};

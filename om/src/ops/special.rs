@@ -3,13 +3,13 @@
 
 use std::collections::HashMap;
 
+use ozone_om_schema::DeletedSnapshotKey;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::batch_part::Change as Part;
 use ozone_proto::namespace::{BatchRequest, Change, FileSize, GetExtentsResponse, InodeKind};
 use ozone_proto::om::OmRequest;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
-use ozone_tables::DeletedSnapshotKey;
 
 use crate::error::{Result, refuse};
 use crate::ops::inode::batch;

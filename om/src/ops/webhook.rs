@@ -2,12 +2,12 @@
 
 use std::cmp::Reverse;
 
+use ozone_om_schema::DeliveryKey;
 use ozone_proto::ids::{BucketId, VolumeId};
 use ozone_proto::webhook::{
     AdvanceDeliveriesRequest, AdvanceDeliveriesResponse, DeliveryReport, ListWebhooksRequest,
     ListWebhooksResponse, SetWebhookRequest, SetWebhookResponse, WebhookReport,
 };
-use ozone_tables::DeliveryKey;
 use prost::Message;
 
 use crate::access::identities;

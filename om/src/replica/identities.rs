@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use ozone_om_schema::AccountKey;
 use ozone_proto::identity::host_view::Found;
 use ozone_proto::identity::{HostView, HostViewRequest};
 use ozone_proto::om::ozone_manager_peer_service_client::OzoneManagerPeerServiceClient;
 use ozone_raft::{Member, MemberRole};
-use ozone_tables::AccountKey;
 
 use crate::access::admins::{AdminConfig, Admins};
 use crate::access::identities::{self, Person};

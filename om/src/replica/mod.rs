@@ -42,7 +42,7 @@ use crate::replica::scm_client::Blocks;
 use crate::replica::secrets::Secrets;
 use crate::replica::state::OmState;
 use crate::replica::token_periods::Periods;
-use crate::state::history;
+use crate::state::epochs;
 use crate::state::snapshots;
 use crate::store::{Store, View};
 
@@ -137,10 +137,10 @@ impl Replica {
 
     /// Whether this member has passed through `seen` in its present epoch. The empty position precedes all epochs.
     pub(crate) async fn has_passed(&self, seen: Position) -> Result<bool> {
-        if history::leads_to(seen, self.state.position()) || seen == Position::default() {
+        if epochs::leads_to(seen, self.state.position()) || seen == Position::default() {
             return Ok(true);
         }
-        Box::pin(self.read_cached(move |rows| history::contains(rows, seen))).await
+        Box::pin(self.read_cached(move |rows| epochs::contains(rows, seen))).await
     }
 
     /// Returns the refusal that sends a client to the leader.

@@ -6,18 +6,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use ozone_kv::{BlockCache, CorruptionAlarm, DbOptions, Machine};
+use ozone_om_schema::{DeletedSnapshotKey, LastSnapshotKey};
 use ozone_proto::epoch::Position;
 use ozone_proto::identity::IdentitiesRow;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::OmRequest;
-use ozone_tables::{DeletedSnapshotKey, LastSnapshotKey};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 
 use crate::access::identities;
 use crate::error::{OmError, Result};
-use crate::state::history;
+use crate::state::epochs;
 use crate::state::message::call_of;
 use crate::state::retry_cache::RetryCache;
 use crate::store::checkpoints::Checkpoints;
@@ -85,7 +85,7 @@ impl OmState {
         let retry_cache = RetryCache::load(&store)?;
         self.checkpoints.recover(&store.db)?;
         complete_last_snapshot(&store, &self.checkpoints)?;
-        self.set_position(history::position(&store)?);
+        self.set_position(epochs::position(&store)?);
         self.set_acl_switch(identities::summary(&store)?);
         *self.retry_cache.lock() = retry_cache;
         *self.store.write() = Some(Arc::new(store));

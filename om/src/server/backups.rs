@@ -12,7 +12,7 @@ use crate::access::identities;
 use crate::error::Result;
 use crate::replica::{Replica, keyring};
 use crate::server::start;
-use crate::state::content::{block_usage, move_journal};
+use crate::state::content::{block_usage, move_log};
 use crate::store::storage_dirs::StorageDirs;
 
 /// Starts the scheduled backups.
@@ -39,7 +39,7 @@ pub(super) fn schedule(
                 .and_then(|store| keyring::stored_keys(&store.view()));
             let unrecorded = state
                 .store()
-                .and_then(|store| move_journal::last_unrecorded(&store.view()));
+                .and_then(|store| move_log::last_unrecorded(&store.view()));
             let identities = state
                 .store()
                 .and_then(|store| identities::summary(&store.view()));

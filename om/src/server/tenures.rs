@@ -43,8 +43,8 @@ use crate::workers::unfinished::UnfinishedFiles;
 use crate::workers::webhooks::Dispatcher;
 use crate::workers::write_leases::WriteLeaseWatch;
 use crate::workers::{
-    BackupGate, EmptyTrash, Journal, OpenKeyCleanup, Reclaim, ReclaimSnapshots, RetainedSessions,
-    SessionWatch, UploadCleanup, bootstrap,
+    BackupGate, EmptyTrash, MoveLogWriter, OpenKeyCleanup, Reclaim, ReclaimSnapshots,
+    RetainedSessions, SessionWatch, UploadCleanup, bootstrap,
 };
 
 /// Pause between the attempts of a corrupt OM to begin a tenure.
@@ -175,7 +175,7 @@ impl Tenures {
             compaction,
         ));
         workers.spawn(Reclaim {
-            journal: Journal::new(runner.clone(), self.channels.clone()),
+            journal: MoveLogWriter::new(runner.clone(), self.channels.clone()),
             gate: BackupGate::new(self.backups.clone(), Arc::new(self.channels.to(Role::Om))),
             runner: runner.clone(),
             interval: duration("ozone.block.deleting.service.interval")?,

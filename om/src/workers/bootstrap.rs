@@ -2,9 +2,9 @@
 //! and create the first volume.
 
 use ozone_common::caller::Caller;
+use ozone_om_schema::RootKey;
 use ozone_proto::namespace::{DirRef, InodeRef, SetAttrRequest};
 use ozone_proto::om::om_request::Body;
-use ozone_tables::RootKey;
 
 use crate::error::Result;
 use crate::ops::operation::Proposer;

@@ -7,10 +7,10 @@ use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
 use ozone_macros::boxed_async;
 
+use ozone_om_schema::DraftKey;
 use ozone_proto::ids::VolumeId;
 use ozone_proto::namespace::{AbandonDraftRequest, DeleteDraftRequest, DraftRow, KeptDraftRow};
 use ozone_proto::om::om_request::Body;
-use ozone_tables::DraftKey;
 use tokio_util::sync::CancellationToken;
 
 use super::expired_rows::ExpiredRows;

@@ -6,10 +6,10 @@ use std::time::Duration;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
 use ozone_macros::boxed_async;
+use ozone_om_schema::FileId;
 use ozone_proto::ids::VolumeId;
 use ozone_proto::namespace::{Amount, DropKeptFiles, OrphanRow, PurgeRequest, Shortage};
 use ozone_proto::om::om_request::Body;
-use ozone_tables::FileId;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::Result;

@@ -10,13 +10,13 @@ use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::EncodeKey;
 use ozone_macros::boxed_async;
+use ozone_om_schema::{BucketKey, BucketSettingKey, UploadKey};
 use ozone_proto::ids::BucketId;
 use ozone_proto::monitor::lifecycle_stall::{Cause, Failure};
 use ozone_proto::namespace::{ApplyLifecycleRequest, ApplyLifecycleResponse, BucketRow};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::settings::SettingKind;
-use ozone_tables::{BucketKey, BucketSettingKey, UploadKey};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{OmError, Result, refuse};

@@ -44,9 +44,9 @@ use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::{EncodeKey, Keys, Table};
 use ozone_macros::boxed_async;
 use ozone_model::RangeSet;
+use ozone_om_schema::{FreedBlockKey, InodeKey};
 use ozone_proto::namespace::{CloseSessionRequest, DeletedRow, FreedBlockRow, PurgeRequest};
 use ozone_proto::om::om_request::Body;
-use ozone_tables::{FreedBlockKey, InodeKey};
 use tokio_util::sync::CancellationToken;
 
 use self::backup_gate::Freed;
@@ -55,14 +55,14 @@ use crate::ops::operation::Proposer;
 use crate::ops::session;
 use crate::request::runner::Runner;
 use crate::state::content::block_refs;
-use crate::state::content::{block_usage, extents, move_journal};
+use crate::state::content::{block_usage, extents, move_log};
 use crate::state::message::internal_request;
 use crate::store::rows::Rows;
 use crate::tables;
 
 pub use backup_gate::{BackupGate, Due, Horizon};
 pub use moves::follower::void_deletions;
-pub use moves::journal::Journal;
+pub use moves::writer::MoveLogWriter;
 pub use open_keys::OpenKeyCleanup;
 pub use retained_sessions::RetainedSessions;
 pub use snapshots::ReclaimSnapshots;
@@ -374,7 +374,7 @@ pub fn blocks_for_scm(
 ) -> Result<Vec<[u64; 2]>> {
     let mut blocks = Vec::new();
     for (key, row) in entries {
-        if !move_journal::may_hold_lost_file(rows, row.born)? {
+        if !move_log::may_hold_lost_file(rows, row.born)? {
             blocks.push([key.block.container.0, key.block.local.0]);
         }
     }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
 use ozone_macros::boxed_async;
+use ozone_om_schema::BucketKey;
 use ozone_proto::namespace::SettleCompactionRequest;
 use ozone_proto::om::om_request::Body;
-use ozone_tables::BucketKey;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::OmError;

@@ -6,11 +6,11 @@ use std::time::Duration;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
 use ozone_macros::boxed_async;
+use ozone_om_schema::AccessId;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{EncryptS3SecretsRequest, EncryptedS3Secret};
 use ozone_security::data_keys::is_encrypted;
 use ozone_security::digest;
-use ozone_tables::AccessId;
 use prost::Message;
 use tokio_util::sync::CancellationToken;
 

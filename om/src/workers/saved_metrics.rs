@@ -81,8 +81,8 @@ impl Worker for SavedMetrics {
 #[cfg(test)]
 mod tests {
     use ozone_common::disk::RealDisk;
+    use ozone_om_schema::BucketKey;
     use ozone_proto::namespace::BucketRow;
-    use ozone_tables::BucketKey;
 
     use super::*;
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_macros::boxed_async;
+use ozone_om_schema::BucketSettingKey;
 use ozone_proto::ids::BucketId;
 use ozone_proto::monitor::OverdueSchedule;
 use ozone_proto::namespace::{BucketRow, DueBucket, TakeScheduledSnapshotsRequest};
@@ -16,7 +17,6 @@ use ozone_proto::om::DeleteSnapshotRequest;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::settings::SnapshotSchedule;
-use ozone_tables::BucketSettingKey;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{Result, refuse, unless_refused};

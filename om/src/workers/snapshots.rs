@@ -6,11 +6,11 @@ use std::time::Duration;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
 use ozone_macros::boxed_async;
+use ozone_om_schema::DeletedSnapshotKey;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::ReclaimSnapshotRequest;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
-use ozone_tables::DeletedSnapshotKey;
 use tokio_util::sync::CancellationToken;
 
 use super::MAX_ROWS;

@@ -10,10 +10,10 @@ use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
 use ozone_macros::boxed_async;
 use ozone_model::hadoop::trash::{CURRENT, TRASH, checkpoint_name, is_expired};
+use ozone_om_schema::BucketKey;
 use ozone_proto::namespace::{BucketRow, DirRef};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{DeleteKeyRequest, KeyArgs, RenameKeyRequest, Status};
-use ozone_tables::BucketKey;
 use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
 use ozone_macros::boxed_async;
+use ozone_om_schema::UnfinishedKey;
 use ozone_proto::namespace::InodeRef;
-use ozone_tables::UnfinishedKey;
 use tokio_util::sync::CancellationToken;
 
 use crate::ops::operation::Proposer;

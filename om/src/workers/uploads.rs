@@ -6,9 +6,9 @@ use std::time::Duration;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::EncodeKey;
 use ozone_macros::boxed_async;
+use ozone_om_schema::UploadKey;
 use ozone_proto::namespace::{MultipartRow, PurgeRequest};
 use ozone_proto::om::om_request::Body;
-use ozone_tables::UploadKey;
 use tokio_util::sync::CancellationToken;
 
 use super::expired_rows::ExpiredRows;

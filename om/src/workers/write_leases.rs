@@ -7,8 +7,8 @@ use futures::future::join_all;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
 use ozone_macros::boxed_async;
+use ozone_om_schema::WriteLeaseKey;
 use ozone_proto::namespace::DirRef;
-use ozone_tables::WriteLeaseKey;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::Result;

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use ozone_om::state::content::file_map;
 use ozone_om::state::namespace;
 use ozone_om::tables;
+use ozone_om_schema::FileId;
 use ozone_proto::namespace::batch_part::Change;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{CallContext, OmRequest, Status};
-use ozone_tables::FileId;
 
 use crate::support::{Om, id, inline};
 

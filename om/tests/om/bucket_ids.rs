@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use ozone_kv::Row;
 use ozone_om::state::{namespace, reads};
 use ozone_om::tables;
+use ozone_om_schema::{Counter, NextIdKey};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::*;
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
-use ozone_tables::{Counter, NextIdKey};
 
 use crate::support::{Om, extent, id, inline, unlink};
 

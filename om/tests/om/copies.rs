@@ -3,11 +3,11 @@
 use ozone_om::state::content::file_map;
 use ozone_om::state::namespace;
 use ozone_om::tables;
+use ozone_om_schema::FileId;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::*;
-use ozone_tables::FileId;
 
 use crate::fixture::{Fixture, fixture};
 use crate::objects::args;

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use ozone_om::state::content::file_map;
 use ozone_om::state::namespace;
 use ozone_om::{ops, tables};
+use ozone_om_schema::{Counter, NextIdKey};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::*;
-use ozone_tables::{Counter, NextIdKey};
 use prost::Message;
 
 use crate::fixture::{Fixture, fixture};

@@ -8,6 +8,7 @@ use ozone_om::state::namespace::kept_files::space::{Census, Tally};
 use ozone_om::state::namespace::kept_files::{self, MAX_PER_PATH, losses, surplus};
 use ozone_om::state::usage::kept;
 use ozone_om::tables;
+use ozone_om_schema::{FileId, KeptFileKey};
 use ozone_proto::bucket::gdpr_flag;
 use ozone_proto::hdds::KeyValue;
 use ozone_proto::ids::ObjectId;
@@ -19,7 +20,6 @@ use ozone_proto::om::{
     DeleteKeyRequest, KeyArgs, PutKeyRequest, SetUserRequest, Status,
 };
 use ozone_proto::settings::{SetBucketSettingRequest, SettingKind, Undelete};
-use ozone_tables::{FileId, KeptFileKey};
 
 use crate::fixture::snapshot;
 use crate::object_store::object_store;

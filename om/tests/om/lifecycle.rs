@@ -277,13 +277,13 @@ fn the_first_guarded_tick_ignores_a_clock_that_stood_still_and_later_ones_do_not
             ..Default::default()
         };
         assert!(om.log(tick).unwrap().success());
-        let row = tables::CLOCK.get(&*om.state.store().unwrap(), &ozone_tables::ClockKey);
+        let row = tables::CLOCK.get(&*om.state.store().unwrap(), &ozone_om_schema::ClockKey);
         let row = row.unwrap().unwrap();
         assert_eq!(row.trusted.unwrap().wall_ms, trusted_day * DAY_MS);
         assert_eq!((row.always_ticks, row.only_ticks), (true, day == 1));
         if day == 1 {
             // As in layout 16.
-            crate::old_rows::edit_row(&om, tables::CLOCK, &ozone_tables::ClockKey, |row| {
+            crate::old_rows::edit_row(&om, tables::CLOCK, &ozone_om_schema::ClockKey, |row| {
                 (row.always_ticks, row.only_ticks) = (false, false)
             });
         } else {

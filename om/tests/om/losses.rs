@@ -2,11 +2,11 @@
 
 use ozone_om::tables;
 use ozone_om::workers::{Horizon, deletable_blocks};
+use ozone_om_schema::LostFilesKey;
 use ozone_proto::fsck::{LostFile, MAX_LOST_FILES, RecordLostFilesRequest};
 use ozone_proto::namespace::PurgeRequest;
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
-use ozone_tables::LostFilesKey;
 
 use crate::invariants::with_file;
 use crate::support::{Om, extent};

@@ -4,13 +4,13 @@ use ozone_kv::Keys;
 use ozone_om::state::content::{etag, file_map};
 use ozone_om::state::namespace;
 use ozone_om::{ops, tables};
+use ozone_om_schema::FileId;
 use ozone_proto::hdds::KeyValue;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::*;
-use ozone_tables::FileId;
 
 use crate::support::{Om, extent, inline};
 

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use ozone_om::state::content::etag;
 use ozone_om::state::{namespace, reads};
 use ozone_om::{ops, tables};
+use ozone_om_schema::AccessId;
 use ozone_proto::hdds::{KeyValue, ReplicationFactor, ReplicationType};
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::*;
-use ozone_tables::AccessId;
 
 use crate::support::{Om, inline, unlink};
 

@@ -2,8 +2,8 @@
 
 use ozone_kv::{EncodeKey, KeyCodec, Keys, Table, ValueCodec};
 use ozone_om::tables;
+use ozone_om_schema::GarbageKey;
 use ozone_proto::namespace::BlockRefRow;
-use ozone_tables::GarbageKey;
 
 use crate::support::Om;
 

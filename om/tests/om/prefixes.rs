@@ -4,12 +4,12 @@ use ozone_model::prefixes::{directory_id, number_of};
 use ozone_om::state::{namespace, snapshots};
 use ozone_om::store::rows::Rows;
 use ozone_om::{ops, tables};
+use ozone_om_schema::{LocationKey, PrefixKey};
 use ozone_proto::fsck::ListExtents;
 use ozone_proto::namespace::*;
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
-use ozone_tables::{LocationKey, PrefixKey};
 
 use crate::fixture::snapshot;
 use crate::object_store::object_store;

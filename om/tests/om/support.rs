@@ -10,13 +10,13 @@ use ozone_om::replica::state::OmState;
 use ozone_om::state::namespace;
 use ozone_om::store::rows::Rows;
 use ozone_om::tables;
+use ozone_om_schema::FileId;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{CallContext, LeaderContext, OmRequest, OmResponse, Status};
 use ozone_raft::{ApplyBatch, Command, StateMachine, StateMachineError};
-use ozone_tables::FileId;
 use prost::Message;
 
 pub(crate) const ROOT: DirRef = DirRef {

@@ -4,6 +4,7 @@ use ozone_kv::Keys;
 use ozone_om::state::webhooks::MAX_WEBHOOKS;
 use ozone_om::state::{journal, namespace, webhooks};
 use ozone_om::tables;
+use ozone_om_schema::DeliveryKey;
 use ozone_proto::namespace::BucketRow;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{DeleteBucketRequest, Status};
@@ -14,7 +15,6 @@ use ozone_proto::webhook::advance_deliveries_request::Advance;
 use ozone_proto::webhook::{
     AdvanceDeliveriesRequest, Cursor, DeliveryRow, SetWebhookRequest, Webhook,
 };
-use ozone_tables::DeliveryKey;
 
 use crate::object_store::object_store;
 use crate::objects::put;

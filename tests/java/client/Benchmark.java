@@ -9,7 +9,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.Path;
 
-/** The workloads of bench/src/hadoop.rs. Each checks its results. */
+/** The workloads of tests/bench/src/hadoop.rs. Each checks its results. */
 final class Benchmark {
   private static final int THREADS = 8;
   private static final int SMALL = 4 << 10;

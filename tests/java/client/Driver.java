@@ -19,7 +19,7 @@ import java.util.concurrent.Executors;
 import org.apache.hadoop.security.UserGroupInformation;
 
 /**
- * Calls Java methods for tests/src/java.rs. Each line of stdin is a request in JSON, and each line of stdout a reply.
+ * Calls Java methods for tests/harness/java.rs. Each line of stdin is a request in JSON, and each line of stdout a reply.
  * Requests run concurrently.
  */
 public final class Driver {

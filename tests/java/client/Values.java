@@ -22,7 +22,7 @@ import org.apache.hadoop.fs.permission.AclEntry;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.io.Text;
 
-/** Converts between JSON and Java objects, by the rules in tests/src/java.rs. */
+/** Converts between JSON and Java objects, by the rules in tests/harness/java.rs. */
 final class Values {
   /** Objects that are nested deeper become strings. */
   private static final int DEPTH = 2;

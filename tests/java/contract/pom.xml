@@ -1,5 +1,5 @@
 <!-- Hadoop's contract tests and DistCp. scripts/java.sh installs these artifacts.
-     Hadoop stays at 3.4.3, because the results of Apache Ozone in tests/tests/hadoop/contract.rs are those of its suites.
+     Hadoop stays at 3.4.3, because the results of Apache Ozone in tests/cluster/hadoop/contract.rs are those of its suites.
      They do not link with the latest AssertJ. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>

@@ -1,4 +1,4 @@
-<!-- The shaded client of Hadoop 3.5.0 needs this jar for `webhdfs://` (findings/hadoop-shaded-webhdfs-lacks-jersey.sh).
+<!-- The shaded client of Hadoop 3.5.0 needs this jar for `webhdfs://` (tests/upstream/hadoop-shaded-webhdfs-lacks-jersey.sh).
      scripts/java.sh installs it. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>

@@ -9,7 +9,7 @@
 
 mod admin;
 #[allow(dead_code, reason = "parts of the model describe mounts")]
-#[path = "../../tests/history/check/mod.rs"]
+#[path = "../../cluster/history/check/mod.rs"]
 mod check;
 mod cluster;
 mod disk;

@@ -67,7 +67,7 @@ struct Sharing {
     /// The close of a process that has written publishes the file, and only direct writes identify that process.
     is_object: bool,
     /// The file has stores, and ends within a page. The write-back of that page would clear the bytes of a cached write
-    /// that extends it (findings/fuse-write-back-clears-a-write.sh).
+    /// that extends it (tests/upstream/fuse-write-back-clears-a-write.sh).
     has_mapped_tail: bool,
 }
 

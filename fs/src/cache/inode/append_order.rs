@@ -1,6 +1,6 @@
 //! Orders the parts of an asynchronous append.
 //!
-//! The kernel sends them all at once (findings/fuse-splits-an-append.sh), and different threads read them. The mount chooses
+//! The kernel sends them all at once (tests/upstream/fuse-splits-an-append.sh), and different threads read them. The mount chooses
 //! the offset of an append itself. So a part that begins beyond the end waits, and one that was overtaken nevertheless fails.
 
 use std::sync::Arc;

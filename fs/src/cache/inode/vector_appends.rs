@@ -1,7 +1,7 @@
 //! Tells whether more of the same `writev` follows an append.
 //!
 //! Each buffer takes one of the 256 pages of a request. So the kernel splits a `writev` of 400 short lines, and no request
-//! says that it is a part (findings/fuse-splits-an-append.sh). `/proc` shows the call of the waiting thread, and with it the
+//! says that it is a part (tests/upstream/fuse-splits-an-append.sh). `/proc` shows the call of the waiting thread, and with it the
 //! total length. The kernel holds the file's lock for the whole call, so no other append comes between its parts.
 
 use std::num::NonZeroU32;

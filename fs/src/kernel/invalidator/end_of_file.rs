@@ -1,7 +1,7 @@
 //! Keeps the zeros with which the kernel pads a short page from reaching processes while the file is resized.
 //!
 //! This is best effort: it rests on assumptions about time, and FUSE offers nothing better for a cached handle
-//! (findings/fuse-pads-a-shrunken-file.sh). Direct handles do not need it.
+//! (tests/upstream/fuse-pads-a-shrunken-file.sh). Direct handles do not need it.
 //!
 //! The kernel hides the padding by its own size of the file, which is too large in three cases:
 //!

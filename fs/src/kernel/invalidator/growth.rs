@@ -82,7 +82,7 @@ impl Invalidator {
     }
 
     /// Follows a write-back up to `end`. Within a page, that is the kernel's size, and the kernel has cleared the rest of the page
-    /// (findings/fuse-write-back-clears-an-append.sh). If the file is longer, the next write-back must not store those zeros.
+    /// (tests/upstream/fuse-write-back-clears-an-append.sh). If the file is longer, the next write-back must not store those zeros.
     pub(crate) fn repair_last_page(self: &Arc<Self>, inode: &Arc<Inode>, end: u64) {
         let size = inode.attr().size;
         let cleared = end..size.min(end.next_multiple_of(page_size() as u64));

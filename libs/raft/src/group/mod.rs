@@ -48,7 +48,7 @@ pub use self::report::Directories;
 pub use self::status::{GroupStatus, Leadership, LogPosition};
 pub use self::tenure::Tenure;
 use crate::apply::Adapter;
-use crate::history::History;
+use crate::divergence::History;
 use crate::log::LogStore;
 use crate::net::{CommitDelay, Connections};
 use crate::timing::{Timing, Timings};

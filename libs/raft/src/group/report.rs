@@ -12,7 +12,7 @@ use ozone_proto::monitor::{DirectoryReport, MemberReport, ReplacedCopy, ReplicaR
 use tokio::time::{Instant, timeout};
 
 use super::Group;
-use crate::history::replaced_copies;
+use crate::divergence::replaced_copies;
 
 /// A member that needs longer to apply the committed entries lags. It allows for one election.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(1500);

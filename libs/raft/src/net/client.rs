@@ -28,7 +28,7 @@ use super::{CommitDelay, StreamResets};
 use crate::apply::Snapshot;
 use crate::config::{MemberInfo, Peer};
 use crate::connect::Connect;
-use crate::history::History;
+use crate::divergence::History;
 use crate::timing::Timing;
 use crate::types::{LogId, MemberId, Types, Vote};
 use crate::wire::{self, WireError, append_reply::Outcome, raft_service_client::RaftServiceClient};

@@ -1,8 +1,8 @@
 //! The users that an administrator has disabled (docs/adr/0086).
 
 use ozone_model::native_acl::MISSING_RIGHT;
+use ozone_om_schema::UserKey;
 use ozone_proto::om::Status;
-use ozone_tables::UserKey;
 
 use crate::error::{OmError, Result};
 use crate::store::rows::Rows;

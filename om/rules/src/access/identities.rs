@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use ozone_kv::Keys;
 use ozone_model::native_acl::MISSING_RIGHT;
+use ozone_om_schema::{AccessId, GroupKey, IdentitiesKey, OwnerKey, PolicyKey, S3UserKey, UserKey};
 use ozone_proto::identity::holder::Kind;
 use ozone_proto::identity::{
     AttachedPolicies, AttachedPolicy, GroupRow, Holder, IdentitiesRow, PolicyRow,
 };
 use ozone_proto::namespace::{Account, AclEntry, AclType, InodeRow, UserRow};
 use ozone_proto::om::{Standing, Status};
-use ozone_tables::{AccessId, GroupKey, IdentitiesKey, OwnerKey, PolicyKey, S3UserKey, UserKey};
 use prost::Message;
 
 use crate::error::{OmError, Result, refuse};

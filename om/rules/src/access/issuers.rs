@@ -3,9 +3,9 @@
 //! Users and keys store the ids of rules, not their results. So the removal of a rule takes effect at once.
 
 use ozone_kv::Keys;
+use ozone_om_schema::{IssuerRuleKey, SubjectKey};
 use ozone_proto::namespace::{IssuerLink, S3SecretRow, UserRow};
 use ozone_proto::sign_in::{IssuerRow, Rule, RuleKind};
-use ozone_tables::{IssuerRuleKey, SubjectKey};
 
 use crate::error::{Result, refuse};
 use crate::store::rows::Rows;

@@ -5,9 +5,9 @@
 
 use ozone_model::NativeAcl;
 use ozone_model::native_acl::{READ, WRITE};
+use ozone_om_schema::ChildKey;
 use ozone_proto::namespace::DirRef;
 use ozone_proto::om::Status;
-use ozone_tables::ChildKey;
 
 use super::decision::Ground;
 use super::place::Place;

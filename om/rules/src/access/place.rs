@@ -1,12 +1,12 @@
 //! Resolves the target of a request to the inodes that decide about it: the target, and all directories above it.
 
+use ozone_om_schema::{BucketKey, InodeKey, VolumeKey};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     BucketRow, BucketRules, DirRef, InodeRef, InodeRow, Statement, VolumeRow,
 };
 use ozone_proto::om::Status;
 use ozone_proto::version::{self, VersionId};
-use ozone_tables::{BucketKey, InodeKey, VolumeKey};
 
 use super::controls::Controls;
 use super::{rules, subtree};

@@ -1,8 +1,8 @@
 //! The row with a bucket's policy and prefix ACLs. Most buckets have none, which their own row tells.
 
+use ozone_om_schema::RulesKey;
 use ozone_proto::namespace::{AclEntry, BucketRow, BucketRules};
 use ozone_proto::om::Status;
-use ozone_tables::RulesKey;
 use prost::Message;
 
 use crate::error::{OmError, Result};

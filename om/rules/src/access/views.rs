@@ -4,9 +4,9 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 
 use ozone_kv::{EncodeKey, KeyCodec, Row, RowSource, TableSpec};
+use ozone_om_schema::{ChildKey, ObjectKey, VersionKey};
 use ozone_proto::encryption::FileEncryption;
 use ozone_proto::ids::ObjectId;
-use ozone_tables::{ChildKey, ObjectKey, VersionKey};
 use prost::Message;
 
 use super::{Filter, Listing};

@@ -7,13 +7,13 @@ use std::cell::Cell;
 use std::collections::HashSet;
 
 use ozone_kv::{EncodeKey, Overlay, Row, RowSource, Table, TableSpec, ValueCodec};
+use ozone_om_schema::{BucketKey, Counter, InodeKey, NextIdKey, RootKey, VolumeKey};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     BucketRow, Change, DirRef, Inode, InodeRow, Moment, Replication, VolumeRow,
 };
 use ozone_proto::om::Status;
 use ozone_proto::settings::Undelete;
-use ozone_tables::{BucketKey, Counter, InodeKey, NextIdKey, RootKey, VolumeKey};
 
 use crate::error::{OmError, Result, refuse};
 use crate::state::limits::MAX_DEPTH;

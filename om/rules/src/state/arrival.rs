@@ -3,8 +3,8 @@
 //! S3 shows it as `Last-Modified`, and lifecycle rules count from it. Unlike the modification time, no client sets it.
 //! After a clone or a restore, S3 can show an earlier *date*: the arrival in the snapshot.
 
+use ozone_om_schema::{ChildKey, InodeArrival};
 use ozone_proto::namespace::{DirRef, InodeRow};
-use ozone_tables::{ChildKey, InodeArrival};
 
 use crate::error::Result;
 use crate::state::apply::Apply;

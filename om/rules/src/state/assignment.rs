@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 
 use ozone_model::{ContentUsage, Redundancy, StoragePolicy};
+use ozone_om_schema::{AssignmentKey, BucketIdKey, ConversionKey, FileId};
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{
     AssignmentRow, AssignmentStep, BucketRow, ClassChange, ConversionRow, DirRef, InodeKind,
     InodeRef, InodeRow, RedundancyChange, Replication,
 };
 use ozone_proto::om::Status;
-use ozone_tables::{AssignmentKey, BucketIdKey, ConversionKey, FileId};
 
 use crate::error::{OmError, Result};
 use crate::state::apply::{Apply, first_unused_id};

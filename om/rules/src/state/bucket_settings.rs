@@ -1,10 +1,10 @@
 //! Stores the settings of a bucket: small ones in its row, and the others beside it.
 
 use ozone_model::native_acl::s3;
+use ozone_om_schema::BucketSettingKey;
 use ozone_proto::namespace::{AclEntry, BucketRow};
 use ozone_proto::settings::ownership::Rule;
 use ozone_proto::settings::{BucketSetting, SettingKind};
-use ozone_tables::BucketSettingKey;
 use prost::Message;
 
 use crate::error::{Result, refuse};

@@ -5,13 +5,13 @@
 use std::time::Duration;
 
 use ozone_common::clock::implausible_ms;
+use ozone_om_schema::ClockKey;
 use ozone_proto::namespace::{ClockRow, Moment};
-use ozone_tables::ClockKey;
 
 use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::namespace::ROW_VERSION;
-use crate::state::{history, lifecycle};
+use crate::state::{epochs, lifecycle};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -101,7 +101,7 @@ fn ticked(apply: &Apply<'_>, confirms: bool) -> Result<ClockRow> {
     } else if !old.always_ticks {
         // No row is older than the service, so the date of its founding bounds the error.
         let is_plausible = |founded_ms| implausible_ms(founded_ms, now.wall_ms, 0) == 0;
-        (!history::founded_ms(apply)?.is_some_and(is_plausible)).then_some(now.uptime_ms)
+        (!epochs::founded_ms(apply)?.is_some_and(is_plausible)).then_some(now.uptime_ms)
     } else {
         old.unproven_since_ms
     };

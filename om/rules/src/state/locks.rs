@@ -1,8 +1,8 @@
 //! Reads of the durable lock table, and the replies to lock requests.
 
+use ozone_om_schema::{BucketLocksKey, FileId, FileLocksKey};
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{BucketLocksRow, FileLock, FileLocksRow, LockOutcome, LockResponse};
-use ozone_tables::{BucketLocksKey, FileId, FileLocksKey};
 
 use crate::error::{Result, refuse};
 use crate::store::rows::Rows;

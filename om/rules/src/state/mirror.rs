@@ -2,10 +2,10 @@
 //!
 //! The OM's own commands pass, because they move or purge data. The trash and lifecycle rules skip fenced buckets.
 
+use ozone_om_schema::{BucketIdKey, BucketMirror};
 use ozone_proto::ids::{BucketId, VolumeId};
 use ozone_proto::namespace::{BucketRow, DirRef, DraftRow, InodeRow, MirrorPhase, MirrorState};
 use ozone_proto::om::Status;
-use ozone_tables::{BucketIdKey, BucketMirror};
 
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;

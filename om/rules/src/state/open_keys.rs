@@ -2,10 +2,10 @@
 
 use ozone_common::ids::BlockId;
 use ozone_model::{DiskClass, Redundancy, StoragePolicy};
+use ozone_om_schema::{Counter, FileId, OpenKey, OpenKeyBlockKey};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, Extent, OpenKeyRow};
 use ozone_proto::om::{KeyArgs, Status};
-use ozone_tables::{Counter, FileId, OpenKey, OpenKeyBlockKey};
 
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;

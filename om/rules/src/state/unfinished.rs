@@ -8,10 +8,10 @@
 //! A mark is a row of its own, so it invalidates no cache, and no snapshot, copy or mirror inherits it.
 
 use ozone_common::ids::SessionId;
+use ozone_om_schema::{FileId, UnfinishedKey};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{DirRef, InodeRef, InodeRow, UnfinishedRow};
-use ozone_tables::{FileId, UnfinishedKey};
 
 use crate::error::{Result, unless_refused};
 use crate::state::apply::Apply;

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use ozone_kv::Keys;
+use ozone_om_schema::{BucketSettingKey, DeliveryKey, WebhookKey};
 use ozone_proto::ids::VolumeId;
 use ozone_proto::journal::ReadJournalRequest;
 use ozone_proto::namespace::BucketRow;
 use ozone_proto::om::Status;
 use ozone_proto::settings::{BucketSetting, Notifications, SettingKind, TypedSetting};
 use ozone_proto::webhook::{Author, Cursor, DeliveryRow, Webhook, WebhookRow};
-use ozone_tables::{BucketSettingKey, DeliveryKey, WebhookKey};
 
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;

@@ -1,8 +1,8 @@
 //! The CRC-32C of every table. Replicas that have applied the same commands agree.
 
 use ozone_kv::{EncodeKey, TableSpec};
+use ozone_om_schema::PositionKey;
 use ozone_raft::TableChecksum;
-use ozone_tables::PositionKey;
 
 use crate::error::Result;
 use crate::store::View;

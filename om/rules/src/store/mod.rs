@@ -19,7 +19,7 @@ use ozone_kv::{
     Batch, Db, DbOptions, Generation, KeyCodec, Op, Overlay, ReadCache, Row, RowCache, RowSource,
     Snapshot, TableSpec, finish_swap,
 };
-use ozone_tables::{BucketSettingKey, LastCommandKey, WebhookKey};
+use ozone_om_schema::{BucketSettingKey, LastCommandKey, WebhookKey};
 use parking_lot::Mutex;
 
 use crate::error::{OmError, Result};

@@ -3,13 +3,13 @@
 
 use ozone_common::ids::SessionId;
 use ozone_kv::Keys;
+use ozone_om_schema::{BucketLocksKey, SessionLockKey, SessionScoped};
 use ozone_proto::monitor::{
     EvictClientRequest, EvictClientResponse, ListClientsRequest, ListClientsResponse, LockReport,
     MountReport,
 };
 use ozone_proto::namespace::{CloseSessionRequest, ReportDeathRequest, ReportDeathResponse};
 use ozone_proto::om::om_request::Body;
-use ozone_tables::{BucketLocksKey, SessionLockKey, SessionScoped};
 
 use crate::access::rights::{Access, Mounts};
 use crate::error::{Result, refuse};

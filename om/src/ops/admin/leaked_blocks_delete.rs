@@ -8,7 +8,7 @@ use crate::error::{Result, refuse};
 use crate::ops::admin::fsck::blocks::use_of;
 use crate::ops::epoch::witness::Witness;
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Targets, Verb};
-use crate::state::content::move_journal;
+use crate::state::content::move_log;
 
 impl Operation for DeleteLeakedBlocksRequest {
     type Reply = DeleteLeakedBlocksResponse;
@@ -38,7 +38,7 @@ impl LeaderOperation for DeleteLeakedBlocksRequest {
         }
         if ctx
             .leader
-            .read_cached(|rows| move_journal::is_following(rows))
+            .read_cached(|rows| move_log::is_following(rows))
             .await?
         {
             return Err(refuse::invalid(

@@ -1,10 +1,10 @@
 //! RecordLostFiles: stores the unreadable files that `ozone admin fsck` has found, for the doctor. Idempotent.
 
+use ozone_om_schema::LostFilesKey;
 use ozone_proto::fsck::{
     LostFile, LostFilesRow, MAX_LOST_FILES, MAX_LOST_PATH, RecordLostFilesRequest,
     RecordLostFilesResponse,
 };
-use ozone_tables::LostFilesKey;
 
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};

@@ -1,9 +1,9 @@
 //! ListOpenFiles: the keys that are not committed yet, and then the files that sessions have open.
 
 use ozone_kv::Keys;
+use ozone_om_schema::OpenKey;
 use ozone_proto::namespace::InodeRow;
 use ozone_proto::om::{KeyInfo, ListOpenFilesRequest, ListOpenFilesResponse};
-use ozone_tables::OpenKey;
 
 use crate::access::rights::Access;
 use crate::error::{Result, refuse, unless_refused};

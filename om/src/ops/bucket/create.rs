@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use ozone_common::names;
 use ozone_model::NativeAcl;
+use ozone_om_schema::{BucketIdKey, BucketKey, VolumeKey};
 use ozone_proto::bucket::gdpr_flag;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{Accounting, BucketRow, InodeKind, InodeRow, Replication, VolumeRow};
 use ozone_proto::om::{BucketLayoutProto, CreateBucketRequest, CreateBucketResponse, Status};
 use ozone_proto::settings::{BucketSetting, Encryption, ObjectLock, TypedSetting, Versioning};
-use ozone_tables::{BucketIdKey, BucketKey, VolumeKey};
 
 use super::settings;
 use crate::access::rights::{Access, Right};

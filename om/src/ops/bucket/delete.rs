@@ -1,8 +1,8 @@
 //! DeleteBucket. Deleting a link does not affect its source.
 
+use ozone_om_schema::{BucketIdKey, BucketKey, HeldKey, KeptDraftKey, RestoreKey, RulesKey};
 use ozone_proto::namespace::BucketRow;
 use ozone_proto::om::{DeleteBucketRequest, DeleteBucketResponse, Status};
-use ozone_tables::{BucketIdKey, BucketKey, HeldKey, KeptDraftKey, RestoreKey, RulesKey};
 
 use super::create::adjust_bucket_count;
 use crate::access::rights::{Access, Right};

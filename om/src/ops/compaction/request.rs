@@ -1,9 +1,9 @@
 //! Compact queues files for immediate compaction. GetGarbage shows its progress.
 
+use ozone_om_schema::FileId;
 use ozone_proto::namespace::{
     CompactRequest, CompactResponse, GetGarbageRequest, GetGarbageResponse, InodeKind, Urgency,
 };
-use ozone_tables::FileId;
 
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};

@@ -7,16 +7,16 @@ use std::collections::BTreeSet;
 
 use ozone_common::ids::BlockId;
 use ozone_model::Redundancy;
+use ozone_om_schema::FileId;
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{MovedRange, RewriteExtentsRequest, RewriteExtentsResponse};
-use ozone_tables::FileId;
 
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
 use crate::ops::compaction::settle::adopt_if_sealed;
 use crate::ops::operation::{Operation, RowBound, Space, Targets, Verb, WriteOperation};
 use crate::state::apply::Apply;
-use crate::state::content::{block_refs, block_usage, conversion, move_journal, relocation};
+use crate::state::content::{block_refs, block_usage, conversion, move_log, relocation};
 use crate::state::namespace::locations;
 use crate::state::{limits, redundancy};
 
@@ -50,7 +50,7 @@ impl WriteOperation for RewriteExtentsRequest {
         }
         let is_single =
             redundancy::named(conversion::stored_as(apply, block)?) == Some(Redundancy::ONE);
-        move_journal::queue(apply, self, is_single);
+        move_log::queue(apply, self, is_single);
         let file_of =
             |range: &MovedRange| FileId::new(BucketId(range.bucket_id), ObjectId(range.object_id));
         for ranges in self.ranges.chunk_by(|a, b| file_of(a) == file_of(b)) {

@@ -2,10 +2,10 @@
 
 use ozone_common::ids::BlockId;
 use ozone_kv::{EncodeKey, Keys};
+use ozone_om_schema::{BackfillKey, BlockRefKey};
 use ozone_proto::namespace::{
     BackfillRow, SettleCompactionRequest, SettleCompactionResponse, Urgency,
 };
-use ozone_tables::{BackfillKey, BlockRefKey};
 
 use crate::access::rights::Access;
 use crate::error::Result;
@@ -13,7 +13,7 @@ use crate::ops::operation::{Operation, RowBound, Space, Targets, Verb, WriteOper
 use crate::state::apply::Apply;
 use crate::state::assignment;
 use crate::state::content::{
-    block_refs, block_usage, conversion, fragmented_files, missing_copies, move_journal, resurvey,
+    block_refs, block_usage, conversion, fragmented_files, missing_copies, move_log, resurvey,
 };
 use crate::state::namespace::{self, ROW_VERSION, locations};
 use crate::tables;
@@ -56,7 +56,7 @@ impl WriteOperation for SettleCompactionRequest {
             missing_copies::queue(apply, found)?;
         }
         if let Some(step) = &self.journal {
-            move_journal::advance(apply, step)?;
+            move_log::advance(apply, step)?;
         }
         let assigned = match &self.assignment {
             Some(step) => assignment::advance(apply, step)? as u32,

@@ -3,9 +3,9 @@
 //! The caller has just looked the sources up, which has recalled their buffered writes. Later writes are lost, as with
 //! an unlink.
 
+use ozone_om_schema::FileId;
 use ozone_proto::namespace::{CommitRequest, ConcatRequest, ConcatResponse, DirRef, InodeRef};
 use ozone_proto::om::Status;
-use ozone_tables::FileId;
 
 use super::page::{self, MAX_EXTENTS};
 use crate::access::rights::{Access, Right};

@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 
 use ozone_model::CopyLimit;
+use ozone_om_schema::FileId;
 use ozone_proto::journal::WriteSource;
 use ozone_proto::namespace::{DirRef, InodeRow, SourceMode};
 use ozone_proto::om::{CopiedKey, CopyKeyRequest, CopyKeyResponse, KeyArgs};
 use ozone_proto::version;
-use ozone_tables::FileId;
 
 use super::page;
 use crate::access::new_objects;

@@ -6,11 +6,11 @@
 use std::borrow::Cow;
 
 use ozone_common::ids::SessionId;
+use ozone_om_schema::{FileId, InodeKey, SessionOrphanKey};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::journal::WriteSource;
 use ozone_proto::namespace::{DirRef, InodeRow, OrphanRow, SourcePage, SourceVersion};
 use ozone_proto::om::{CopyKeyPageRequest, CopyKeyPageResponse, CopyKeyRequest, KeyArgs, Status};
-use ozone_tables::{FileId, InodeKey, SessionOrphanKey};
 
 use super::key::{self, is_from_snapshot};
 use super::{page, snapshot};

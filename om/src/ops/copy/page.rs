@@ -1,11 +1,11 @@
 //! Reads a bounded part of the source's map, and prepares its extents for the target.
 
 use ozone_model::Redundancy;
+use ozone_om_schema::FileId;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{Extent, InodeKind, InodeRow, SourcePage};
 use ozone_proto::om::Status;
-use ozone_tables::FileId;
 
 use crate::error::{OmError, Result, refuse};
 use crate::ops::inode::commit::store_copied_extents;

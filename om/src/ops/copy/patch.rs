@@ -1,7 +1,7 @@
 //! PatchKey: a PutKey whose unwritten ranges come from an earlier object. That object does not change.
 
+use ozone_om_schema::FileId;
 use ozone_proto::om::{PatchKeyRequest, PutKeyResponse};
-use ozone_tables::FileId;
 
 use super::page;
 use crate::access::rights::{Access, Right};

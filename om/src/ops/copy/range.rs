@@ -2,10 +2,10 @@
 //!
 //! The caller has the source open, so no other responsive session buffers writes to it.
 
+use ozone_om_schema::FileId;
 use ozone_proto::namespace::{
     ByteRange, CommitRequest, CopyRangeRequest, CopyRangeResponse, Extent, InodeRef, SourcePage,
 };
-use ozone_tables::FileId;
 
 use super::page::{self, PAGE_EXTENTS};
 use super::snapshot;

@@ -6,10 +6,10 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use ozone_om_schema::FileId;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{InodeRef, SourcePage};
 use ozone_proto::om::CopyKeyRequest;
-use ozone_tables::FileId;
 
 use super::page;
 use crate::access::rights::Right;

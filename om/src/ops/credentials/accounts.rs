@@ -4,9 +4,9 @@
 //! account. It is replicated, because an OM may restart or take over during the outage. The user database bounds its size.
 
 use ozone_model::native_acl::MISSING_RIGHT;
+use ozone_om_schema::AccountKey;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{SetUserRequest, Status};
-use ozone_tables::AccountKey;
 
 use crate::error::{OmError, Result};
 use crate::leader::Leader;

@@ -5,13 +5,13 @@
 //! whether that is still valid.
 
 use ozone_kv::Keys;
+use ozone_om_schema::TokenKey;
 use ozone_proto::namespace::{
     CancelDelegationTokenRequest, DelegationToken, DelegationTokenResponse,
     GetDelegationTokenRequest, RenewDelegationTokenRequest, VerifyDelegationTokenRequest,
 };
 use ozone_proto::om::{OmRequest, Status};
 use ozone_security::delegation::{Identifier, has_password};
-use ozone_tables::TokenKey;
 use prost::Message;
 
 use crate::access::rights::Access;

@@ -1,8 +1,8 @@
 //! EncryptS3Secrets: replaces the clear secrets of earlier layouts, unless they have changed meanwhile.
 
+use ozone_om_schema::AccessId;
 use ozone_proto::om::{EncryptS3SecretsRequest, EncryptS3SecretsResponse};
 use ozone_security::digest;
-use ozone_tables::AccessId;
 use prost::Message;
 
 use super::s3_secret::find;

@@ -3,6 +3,7 @@
 
 use ozone_kv::{EncodeKey, Keys};
 use ozone_model::KeyKind;
+use ozone_om_schema::{AccessId, S3ExpiryKey, S3UserKey};
 use ozone_proto::identity::SigningKey;
 use ozone_proto::namespace::S3SecretRow;
 use ozone_proto::om::{
@@ -10,7 +11,6 @@ use ozone_proto::om::{
     ListS3KeysRequest, ListS3KeysResponse, S3Key, Status,
 };
 use ozone_security::identity::SUPERUSER;
-use ozone_tables::{AccessId, S3ExpiryKey, S3UserKey};
 use prost::Message;
 
 use super::s3_secret::{

@@ -2,6 +2,7 @@
 //! all replicas agree.
 
 use ozone_model::KeyKind;
+use ozone_om_schema::AccessId;
 use ozone_proto::identity::SigningKey;
 use ozone_proto::namespace::{S3SecretRow, UserRow};
 use ozone_proto::om::{
@@ -10,7 +11,6 @@ use ozone_proto::om::{
     SetS3SecretResponse, Status,
 };
 use ozone_security::data_keys::is_encrypted;
-use ozone_tables::AccessId;
 use prost::Message;
 
 use crate::access::identities;

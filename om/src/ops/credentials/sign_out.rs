@@ -1,8 +1,8 @@
 //! SignOut: records the end of a console session in the row of its key, where each Recon finds it.
 
 use ozone_model::sign_outs;
+use ozone_om_schema::AccessId;
 use ozone_proto::om::{SignOutRequest, SignOutResponse};
-use ozone_tables::AccessId;
 
 use super::s3_secret::{check_id, find};
 use crate::access::rights::Access;

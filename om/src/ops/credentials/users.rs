@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use ozone_common::caller::NOBODY;
 use ozone_kv::Keys;
 use ozone_model::KeyKind;
+use ozone_om_schema::UserKey;
 use ozone_proto::namespace::UserRow;
 use ozone_proto::om::{
     ListUsersRequest, ListUsersResponse, SetUserRequest, SetUserResponse, UserSummary,
 };
-use ozone_tables::UserKey;
 
 use super::accounts;
 use super::s3_keys::access_ids;

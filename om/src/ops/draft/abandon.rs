@@ -7,12 +7,12 @@ use futures::{StreamExt, TryStreamExt, stream};
 use ozone_common::ids::SessionId;
 use ozone_kv::Keys;
 use ozone_model::prefixes::{directory_id, is_directory_id};
+use ozone_om_schema::DraftKey;
 use ozone_proto::ids::VolumeId;
 use ozone_proto::namespace::{
     AbandonDraftRequest, AbandonDraftResponse, DirRef, DraftRow, InodeRef,
 };
 use ozone_proto::om::om_request::Body;
-use ozone_tables::DraftKey;
 
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse, unless_refused};

@@ -4,12 +4,12 @@
 //! open. Before mount A's first change, the leader stores a copy under that id as an orphan of G, which G reads from then on.
 
 use ozone_model::prefixes::download_id;
+use ozone_om_schema::InodeKey;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     InodeRef, KeepForDownloadsRequest, KeepForDownloadsResponse, OpenHolders,
 };
 use ozone_proto::om::om_request::Body;
-use ozone_tables::InodeKey;
 
 use crate::access::rights::Access;
 use crate::error::{Result, unless_refused};

@@ -2,6 +2,7 @@
 
 use ozone_kv::EncodeKey;
 use ozone_model::{CopiedBits, NativeAcl, PosixAcl};
+use ozone_om_schema::KeptDraftKey;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{
@@ -9,7 +10,6 @@ use ozone_proto::namespace::{
     ListDraftsRequest, ListDraftsResponse, RecoverDraftRequest, RecoverDraftResponse,
 };
 use ozone_proto::om::Status;
-use ozone_tables::KeptDraftKey;
 
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse, unless_refused};

@@ -11,9 +11,9 @@ pub(crate) mod names;
 pub(crate) mod publish;
 
 use ozone_model::ContentUsage;
+use ozone_om_schema::FileId;
 use ozone_proto::namespace::{DirRef, DraftRow, InodeRef, InodeRow, OpenHolders};
 use ozone_proto::om::Status;
-use ozone_tables::FileId;
 
 use crate::access::{new_objects, privileged_attributes};
 use crate::error::{OmError, Result, refuse};
@@ -121,7 +121,7 @@ pub(crate) fn leave_copy(
         },
     );
     locations::set_key(apply, &copy, root, name);
-    apply.log_entry_change(ozone_tables::InodeKey::of(root, root.parent()), name);
+    apply.log_entry_change(ozone_om_schema::InodeKey::of(root, root.parent()), name);
     apply.store_unchanged(&slot, &copy)?;
     (row.origin_id, row.object_version, row.lock) = (0, None, None);
     Ok(StoredInode { slot, row: copy })

@@ -2,6 +2,7 @@
 
 use ozone_model::prefixes::split;
 use ozone_model::{CopiedBits, PosixAcl, acl};
+use ozone_om_schema::DraftKey;
 use ozone_proto::journal::{JournalOperation, WriteSource};
 use ozone_proto::namespace::{
     CreateRequest, CreateResponse, DirRef, DraftRow, Inode, InodeKind, InodeRef, InodeRow,
@@ -9,7 +10,6 @@ use ozone_proto::namespace::{
     UnlinkRequest, UnlinkResponse,
 };
 use ozone_proto::om::Status;
-use ozone_tables::DraftKey;
 
 use crate::access::new_objects;
 use crate::access::rights::Right;

@@ -6,8 +6,8 @@ use crate::access::rights::Access;
 use crate::error::Result;
 use crate::ops::operation::{Operation, RowBound, Space, Targets, Verb, WriteOperation};
 use crate::state::apply::Apply;
-use crate::state::content::move_journal;
-use crate::state::{history, webhooks};
+use crate::state::content::move_log;
+use crate::state::{epochs, webhooks};
 
 impl Operation for BeginEpochRequest {
     type Reply = BeginEpochResponse;
@@ -18,8 +18,8 @@ impl Operation for BeginEpochRequest {
 
 impl WriteOperation for BeginEpochRequest {
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {
-        history::begin_epoch(ctx, &self.lost.clone().unwrap_or_default())?;
-        move_journal::begin_following(ctx)?;
+        epochs::begin_epoch(ctx, &self.lost.clone().unwrap_or_default())?;
+        move_log::begin_following(ctx)?;
         webhooks::interrupt(ctx)?;
         Ok(BeginEpochResponse {})
     }

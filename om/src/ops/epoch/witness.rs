@@ -15,7 +15,7 @@ use crate::leader::Leader;
 use crate::leader::witness::Witnessed;
 use crate::ops::operation::Proposer;
 use crate::state::apply::first_unused_id;
-use crate::state::history;
+use crate::state::epochs;
 use crate::state::message::internal_request;
 
 /// How long a start or a client waits for SCM.
@@ -165,7 +165,7 @@ impl<'a> Witness<'a> {
     async fn own_record(&self) -> Result<OmRecord> {
         let read = self
             .leader
-            .read_cached(|rows| Ok((history::position(rows)?, first_unused_id(rows)?)));
+            .read_cached(|rows| Ok((epochs::position(rows)?, first_unused_id(rows)?)));
         let (position, next_id) = read.await?;
         Ok(OmRecord {
             position: Some(position),

@@ -1,13 +1,13 @@
 //! EditIdentity: adds and removes users, groups, roles and named policies, and changes members and attachments.
 
 use ozone_common::names::validate_volume_name;
+use ozone_om_schema::{GroupKey, PolicyKey};
 use ozone_proto::identity::edit_identity_request::{Add, Attachment, Edit, Members, SetPolicy};
 use ozone_proto::identity::holder::Kind;
 use ozone_proto::identity::{
     AttachedPolicy, EditIdentityRequest, EditIdentityResponse, GroupRow, Holder, PolicyRow,
 };
 use ozone_proto::namespace::{IssuerLink, UserRow};
-use ozone_tables::{GroupKey, PolicyKey};
 
 use super::sync::{agreed_group_id, current_person, renewed_person, undecided};
 use crate::access::admins::ACL_KEY;

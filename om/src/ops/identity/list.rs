@@ -1,13 +1,13 @@
 //! ListIdentities: groups with their members, named policies with their holders, and the grants of a bucket.
 
 use ozone_kv::Keys;
+use ozone_om_schema::GroupKey;
 use ozone_proto::identity::holder::Kind as HolderKind;
 use ozone_proto::identity::list_identities_request::Kind;
 use ozone_proto::identity::{
     Group, Holder, ListIdentitiesRequest, ListIdentitiesResponse, NamedPolicy,
 };
 use ozone_proto::namespace::KeyRef;
-use ozone_tables::GroupKey;
 
 use super::grants;
 use crate::access::identities::{self, Person};

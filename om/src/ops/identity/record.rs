@@ -1,9 +1,9 @@
 //! RecordIdentity: stores the leader's findings about an account, the administrators, the use of a key, or the end
 //! of claimed groups.
 
+use ozone_om_schema::{AccessId, AccountKey};
 use ozone_proto::identity::record_identity_request::Fact;
 use ozone_proto::identity::{RecordIdentityRequest, RecordIdentityResponse};
-use ozone_tables::{AccessId, AccountKey};
 
 use crate::access::rights::Access;
 use crate::access::{identities, issuers};

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use ozone_common::checksum::crc32c;
 use ozone_common::ids::{BlockId, SessionId};
 use ozone_model::{ContentUsage, preallocation};
+use ozone_om_schema::FileId;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{CommitRequest, CommitResponse, Extent, Inode, InodeKind, WriteMode};
 use ozone_proto::om::Status;
-use ozone_tables::FileId;
 
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};

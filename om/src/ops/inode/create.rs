@@ -3,12 +3,12 @@
 
 use ozone_model::hadoop::trash::TRASH;
 use ozone_model::{ContentUsage, PosixAcl};
+use ozone_om_schema::{ChildKey, InodeKey};
 use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{
     CreateRequest, CreateResponse, DirRef, Inode, InodeKind, InodeRow, LocationRow, Replication,
 };
 use ozone_proto::om::{BucketLayoutProto, Status};
-use ozone_tables::{ChildKey, InodeKey};
 
 use super::tmpfile;
 use crate::access::new_objects;

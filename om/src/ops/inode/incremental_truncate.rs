@@ -5,10 +5,10 @@
 //! Steps destroy data, so they begin only after a trial apply has accepted the whole request. Each carries the
 //! request's caller, session and fencing token, and apply checks these again.
 
+use ozone_om_schema::FileId;
 use ozone_proto::namespace::{ByteRange, CommitRequest, InodeRef, InodeRow, SetAttrRequest};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{CallContext, OmRequest};
-use ozone_tables::FileId;
 
 use crate::error::Result;
 use crate::leader::Leader;

@@ -1,9 +1,9 @@
 //! Link: adds a hard link. With its second name, an inode moves permanently from `fileTable` to `inodeTable`.
 
+use ozone_om_schema::{ChildKey, FileId, InodeKey};
 use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRef, InodeRow, LinkRequest, LinkResponse};
 use ozone_proto::om::Status;
-use ozone_tables::{ChildKey, FileId, InodeKey};
 
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};

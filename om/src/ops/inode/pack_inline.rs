@@ -5,11 +5,11 @@
 //! same.
 
 use ozone_common::ids::BlockId;
+use ozone_om_schema::FileId;
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{
     BlockSource, InodeKind, PackInlineRequest, PackInlineResponse, PackedFile,
 };
-use ozone_tables::FileId;
 
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};

@@ -3,9 +3,9 @@
 //! accepted.
 
 use ozone_kv::KeyCodec;
+use ozone_om_schema::{ChildKey, FileId, FreedBlockKey, FreedRangesKey, InodeKey};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{DeletedRow, DirRef, OpenHolders, PurgeRequest, PurgeResponse};
-use ozone_tables::{ChildKey, FileId, FreedBlockKey, FreedRangesKey, InodeKey};
 
 use crate::access::rights::Access;
 use crate::error::Result;

@@ -2,13 +2,13 @@
 //! one row, because its children are keyed by its id.
 
 use ozone_model::ContentUsage;
+use ozone_om_schema::{ChildKey, EntryKey, FileId, InodeKey};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     CreateRequest, DirRef, InodeKind, InodeRow, LocationRow, OpenHolders, RenameRequest,
     RenameResponse, Usage,
 };
 use ozone_proto::om::Status;
-use ozone_tables::{ChildKey, EntryKey, FileId, InodeKey};
 
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse, unless_refused};

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, HashSet};
 
 use ozone_model::acl::{self, Acl, Tag};
 use ozone_model::{ContentUsage, CopiedBits, NativeAcl, PosixAcl};
+use ozone_om_schema::{FileId, InodeKey};
 use ozone_proto::namespace::{
     InodeKind, InodeRef, InodeRow, OpenHolders, SetAttrRequest, SetAttrResponse, Shortage, XAttr,
 };
 use ozone_proto::om::Status;
-use ozone_tables::{FileId, InodeKey};
 
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse, unless_refused};

@@ -2,11 +2,11 @@
 //! when the session releases it or ends, unless Link names it first.
 
 use ozone_common::ids::SessionId;
+use ozone_om_schema::{FileId, InodeKey, SessionOrphanKey};
 use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{
     CreateRequest, CreateResponse, DirRef, InodeKind, InodeRef, InodeRow, OrphanRow,
 };
-use ozone_tables::{FileId, InodeKey, SessionOrphanKey};
 
 use super::{commit, create};
 use crate::error::{Result, refuse};

@@ -1,10 +1,10 @@
 //! Unlink: removes an entry. With `directory`, removes an empty directory, bucket or volume.
 
 use ozone_model::prefixes::directory_id;
+use ozone_om_schema::ChildKey;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, InodeRow, UnlinkRequest, UnlinkResponse};
 use ozone_proto::om::Status;
-use ozone_tables::ChildKey;
 
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{OmError, Result, refuse};

@@ -2,11 +2,11 @@
 //! directories.
 
 use ozone_model::{PosixAcl, acl};
+use ozone_om_schema::FileId;
 use ozone_proto::journal::{JournalOperation, WriteSource};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{AclEntry, BlockSource, DirRef, Extent, InodeKind, InodeRow};
 use ozone_proto::om::{CommitKeyRequest, CommitKeyResponse, KeyArgs, KeyLocation, Status};
-use ozone_tables::FileId;
 
 use super::create::check_path;
 use super::{file, writers};

@@ -1,8 +1,8 @@
 //! CreateKey: opens a key for writing. It is not visible until it is committed.
 
+use ozone_om_schema::OpenKey;
 use ozone_proto::namespace::{BucketRow, DirRef, InodeRow, OpenKeyRow, Replication};
 use ozone_proto::om::{CreateKeyRequest, CreateKeyResponse, KeyArgs, Status};
-use ozone_tables::OpenKey;
 
 use super::file;
 use crate::access::new_objects;

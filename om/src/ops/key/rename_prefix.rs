@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ozone_model::prefixes::ancestors;
+use ozone_om_schema::ObjectKey;
 use ozone_proto::namespace::{
     DirRef, InodeRow, RenamePrefixRequest, RenamePrefixResponse, RenameRequest,
 };
 use ozone_proto::om::Status;
-use ozone_tables::ObjectKey;
 
 use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};

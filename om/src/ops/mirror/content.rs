@@ -1,9 +1,9 @@
 //! The content and the attributes of a received inode.
 
 use ozone_model::{ContentUsage, acl};
+use ozone_om_schema::FileId;
 use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{DirRef, InodeRow, ReceivedData};
-use ozone_tables::FileId;
 
 use crate::error::{Result, refuse};
 use crate::ops::inode::commit;

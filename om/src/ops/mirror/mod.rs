@@ -1,12 +1,12 @@
 //! The verbs by which `ozone mirror` fills its target (docs/adr/0057).
 
 mod content;
-mod history;
 mod locks;
 mod objects;
 mod receive;
 mod tree;
 mod update;
+mod version_ids;
 
 use ozone_proto::namespace::{BucketRow, InodeRow};
 use ozone_proto::om::Status;

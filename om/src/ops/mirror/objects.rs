@@ -13,8 +13,8 @@ use ozone_proto::namespace::{
 use ozone_proto::version::VersionId;
 
 use super::content::{close_old_copy, close_outdated, with_attributes};
-use super::history::{self, no_holders};
 use super::locks;
+use super::version_ids::{self, no_holders};
 use crate::error::{Result, refuse, unless_refused};
 use crate::ops::copy::page::MAX_EXTENTS;
 use crate::ops::draft;
@@ -93,10 +93,10 @@ impl<'a> Objects<'a> {
         self.check(key, source)?;
         let is_current = source.noncurrent_key().is_none();
         if is_current && self.is_version(source) {
-            history::reinstate(apply, &self.root, key, source)?;
+            version_ids::reinstate(apply, &self.root, key, source)?;
         }
         let is_intact = |it: &InodeRow| {
-            !history::is_damaged(it) && (!entry.repairs || self.is_of_this_round(it))
+            !version_ids::is_damaged(it) && (!entry.repairs || self.is_of_this_round(it))
         };
         match self.existing(apply, key, source, entry.keeps_content)? {
             Some(found) if is_intact(&found.row) => {
@@ -121,7 +121,7 @@ impl<'a> Objects<'a> {
         };
         let lacks_successor = entry.is_skipped && is_current;
         if lacks_successor && self.bucket.versioning.is_some() {
-            history::cover_replaced(apply, &self.root, key, source)?;
+            version_ids::cover_replaced(apply, &self.root, key, source)?;
         }
         // A version lives on with rights of its own, unless it must stand in for its successor.
         if self.bucket.versioning.is_none() || lacks_successor {
@@ -229,7 +229,7 @@ impl<'a> Objects<'a> {
         keeps_content: bool,
     ) -> Result<Option<StoredInode>> {
         if self.is_version(source) {
-            let found = history::find(apply, &self.root, key, source)?;
+            let found = version_ids::find(apply, &self.root, key, source)?;
             if mirror::is_import(self.bucket) {
                 // A store can replace a null version. A locked one would stay beside its replacement.
                 return Ok(found.filter(|StoredInode { row, .. }| {
@@ -263,9 +263,9 @@ impl<'a> Objects<'a> {
         if !self.is_version(source) {
             return Ok(Some(current));
         }
-        // An object from before the target's versioning has no history, so it can take any id.
+        // An object from before the target's versioning has no version_ids, so it can take any id.
         if row.object_version.is_none() && row.lock.is_none() {
-            history::label(
+            version_ids::label(
                 row,
                 source,
                 version_ms(source),
@@ -293,7 +293,7 @@ impl<'a> Objects<'a> {
         let Some(StoredInode { slot, mut row }) = copy else {
             return Ok(());
         };
-        history::set_damaged(&mut row, true);
+        version_ids::set_damaged(&mut row, true);
         close_outdated(&mut row, source, false);
         apply.store(&slot, &row)
     }
@@ -447,7 +447,7 @@ impl<'a> Objects<'a> {
         locks::follow(apply, self.bucket, &mut row, source);
         packing_queue::update_location(apply, root, key, &row)?;
         if self.is_version(source) {
-            return history::add(
+            return version_ids::add(
                 apply,
                 root,
                 key,
@@ -463,7 +463,7 @@ impl<'a> Objects<'a> {
     fn install(&self, apply: &mut Apply<'_>, key: &[u8], mut row: InodeRow) -> Result<()> {
         let root = &self.root;
         if self.bucket.versioning.is_some() {
-            history::uncover(apply, root, key)?;
+            version_ids::uncover(apply, root, key)?;
         }
         // The first entry of a key is the null version, as at the source.
         if versions::newest_time(apply, root, key)?.is_some() {

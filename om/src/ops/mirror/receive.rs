@@ -8,7 +8,7 @@ use prost::Message;
 
 use super::objects::Objects;
 use super::tree::Tree;
-use super::{content, history, locks};
+use super::{content, locks, version_ids};
 use crate::access::rights::Access;
 use crate::error::{Result, refuse};
 use crate::ops::encryption;
@@ -151,13 +151,13 @@ impl WriteOperation for ReceiveRequest {
         for entry in &self.locked {
             let source = super::row_of(entry.row.as_ref())?;
             let found = match objects {
-                Some(_) => history::find(apply, &root, &entry.path, source)?,
+                Some(_) => version_ids::find(apply, &root, &entry.path, source)?,
                 None => tree.find(apply, &entry.path)?,
             };
             found.map_or(Ok(()), |it| locks::set(apply, &bucket, it, source))?;
         }
         for version in self.removed.iter().filter(|_| bucket.versioning.is_some()) {
-            history::remove(apply, &root, version)?;
+            version_ids::remove(apply, &root, version)?;
         }
         tree.finish(apply)?;
         Ok(reply)

@@ -10,6 +10,7 @@ pub(crate) mod write;
 use std::borrow::Cow;
 
 use ozone_model::{CopyLimit, Redundancy};
+use ozone_om_schema::{FileId, PartKey, UploadKey};
 use ozone_proto::hdds::KeyValue;
 use ozone_proto::journal::WriteSource;
 use ozone_proto::namespace::{
@@ -21,7 +22,6 @@ use ozone_proto::om::{
     MultipartUploadAbortRequest, MultipartUploadAbortResponse, MultipartUploadCompleteRequest,
     MultipartUploadCompleteResponse, Part, Status,
 };
-use ozone_tables::{FileId, PartKey, UploadKey};
 
 use super::copy::key::with_source_mode;
 use super::copy::page::{self, MAX_EXTENTS};

@@ -203,7 +203,7 @@ pub(crate) enum SnapshotStep {
     /// Creates the checkpoint of the new snapshot.
     Create,
     /// Removes the checkpoint of this snapshot, once it is reclaimed.
-    Reclaim(ozone_tables::DeletedSnapshotKey),
+    Reclaim(ozone_om_schema::DeletedSnapshotKey),
 }
 
 #[cfg(test)]

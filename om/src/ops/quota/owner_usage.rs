@@ -1,7 +1,7 @@
 //! ListOwnerUsage: the usage of the users and groups in a bucket.
 
+use ozone_om_schema::OwnerKey;
 use ozone_proto::namespace::{ListOwnerUsageRequest, ListOwnerUsageResponse};
-use ozone_tables::OwnerKey;
 
 use crate::access::rights::Access;
 use crate::error::Result;

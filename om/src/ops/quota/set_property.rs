@@ -6,6 +6,7 @@
 use std::sync::LazyLock;
 
 use ozone_model::BucketQuota;
+use ozone_om_schema::InodeKey;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     BucketRow, Change, DirRef, LimitBucketRequest, LimitBucketResponse, LocationRow, Quota,
@@ -16,7 +17,6 @@ use ozone_proto::om::{
     BucketArgs, SetBucketPropertyRequest, SetBucketPropertyResponse, SetVolumePropertyRequest,
     SetVolumePropertyResponse, Status,
 };
-use ozone_tables::InodeKey;
 
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};

@@ -1,7 +1,7 @@
 //! StatFs: the capacity and free space of the cluster, or of a quota.
 
+use ozone_om_schema::SparseBlockKey;
 use ozone_proto::namespace::{DiskSpace, StatFsRequest, StatFsResponse, Urgency};
-use ozone_tables::SparseBlockKey;
 
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::Result;

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use ozone_model::prefixes::listed_by;
 use ozone_model::{BucketQuota, PosixAcl, acl};
+use ozone_om_schema::ChildKey;
 use ozone_proto::namespace::{
     DelegateDirectoryRequest, DelegateDirectoryResponse, DirRef, Inode, QuotaMode, ReadDirRequest,
     ReadDirResponse,
 };
-use ozone_tables::ChildKey;
 
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse, unless_refused};

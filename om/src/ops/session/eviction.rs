@@ -2,10 +2,10 @@
 
 use ozone_common::ids::SessionId;
 use ozone_kv::Keys;
+use ozone_om_schema::{BucketLocksKey, SessionLockKey, SessionScoped};
 use ozone_proto::monitor::EvictionReport;
 use ozone_proto::namespace::{CloseSessionRequest, ResumableState};
 use ozone_proto::om::om_request::Body;
-use ozone_tables::{BucketLocksKey, SessionLockKey, SessionScoped};
 
 use crate::error::{Result, refuse};
 use crate::leader::Leader;

@@ -1,10 +1,10 @@
 //! FinishFiles: announces [unfinished] files for which no other command of their mount does so.
 
+use ozone_om_schema::UnfinishedKey;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{FinishFilesRequest, FinishFilesResponse, InodeRef};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, Status};
-use ozone_tables::UnfinishedKey;
 
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result};

@@ -5,10 +5,10 @@
 
 use ozone_common::ids::SessionId;
 use ozone_kv::Keys;
+use ozone_om_schema::{OpenBlockKey, SessionScoped};
 use ozone_proto::namespace::{
     BlockSource, KeepAliveRequest, KeepAliveResponse, RenewLeasesRequest, RenewLeasesResponse,
 };
-use ozone_tables::{OpenBlockKey, SessionScoped};
 
 use crate::access::notices;
 use crate::access::rights::{Access, Mounts};

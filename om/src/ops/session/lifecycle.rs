@@ -4,13 +4,13 @@
 use bytes::Bytes;
 use ozone_common::ids::{BlockId, SessionId};
 use ozone_kv::{Table, ValueCodec};
+use ozone_om_schema::{OpenBlockKey, SessionOrphanKey, SessionScoped};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     BlockSource, CloseSessionRequest, CloseSessionResponse, DropOrphansRequest, OpenSessionRequest,
     OpenSessionResponse, ReleaseBlocksRequest, ReleaseBlocksResponse, ReserveIdsRequest,
     ReserveIdsResponse, SessionRow,
 };
-use ozone_tables::{OpenBlockKey, SessionOrphanKey, SessionScoped};
 
 use crate::access::rights::{Access, Mounts};
 use crate::error::{Result, refuse};

@@ -6,12 +6,12 @@ use std::collections::HashSet;
 
 use ozone_common::ids::SessionId;
 use ozone_model::LockRules;
+use ozone_om_schema::{BucketLocksKey, FileId, FileLocksKey, SessionLockKey, SessionScoped};
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{
     DelegateLocksRequest, FileLock, FileLocksRow, InodeRef, LockOutcome, LockResponse,
     LockingSession, QueryLockRequest, SessionRow, SetLocksRequest,
 };
-use ozone_tables::{BucketLocksKey, FileId, FileLocksKey, SessionLockKey, SessionScoped};
 
 use crate::access::rights::{Access, Mounts, Right};
 use crate::error::{Result, refuse};

@@ -13,10 +13,10 @@
 use std::collections::BTreeSet;
 
 use ozone_common::ids::SessionId;
+use ozone_om_schema::{InodeKey, SessionOrphanKey, SessionScoped};
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::DropOrphansRequest;
 use ozone_proto::om::om_request::Body;
-use ozone_tables::{InodeKey, SessionOrphanKey, SessionScoped};
 
 use crate::error::{Result, unless_refused};
 use crate::leader::Leader;

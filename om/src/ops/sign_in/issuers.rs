@@ -1,5 +1,6 @@
 //! ChangeIssuer and ListIssuers: the settings and the rules of issuers.
 
+use ozone_om_schema::{IssuerKey, IssuerRuleKey};
 use ozone_proto::om::Status;
 use ozone_proto::sign_in::change_issuer_request::Change;
 use ozone_proto::sign_in::{
@@ -8,7 +9,6 @@ use ozone_proto::sign_in::{
 };
 use ozone_security::identity::SUPERUSER;
 use ozone_security::oidc::{calls, token};
-use ozone_tables::{IssuerKey, IssuerRuleKey};
 use prost::Message;
 
 use crate::access::identities;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use ozone_om_schema::IssuerKey;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::sign_in::{StorePublishedRequest, StorePublishedResponse};
 use ozone_security::digest;
 use ozone_security::oidc::calls;
-use ozone_tables::IssuerKey;
 use prost::Message;
 
 use super::issuers::find;

@@ -1,10 +1,10 @@
 //! RecordSignIn: stores the user, the groups and the key of a token that the leader has verified.
 
+use ozone_om_schema::{IssuerRuleKey, SubjectKey, UserKey};
 use ozone_proto::namespace::{IssuerLink, S3SecretRow, UserRow};
 use ozone_proto::om::Status;
 use ozone_proto::sign_in::{RecordSignInRequest, RecordSignInResponse};
 use ozone_security::digest;
-use ozone_tables::{IssuerRuleKey, SubjectKey, UserKey};
 
 use crate::access::rights::Access;
 use crate::access::{disabled, identities, issuers};

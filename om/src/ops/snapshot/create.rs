@@ -1,9 +1,9 @@
 //! CreateSnapshot: writes the snapshot's row. The state machine creates the checkpoint directly after this command.
 
+use ozone_om_schema::{LastSnapshotKey, NewestFirst, SnapshotIndexKey, SnapshotKey};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{BucketRow, SnapshotRow};
 use ozone_proto::om::{CreateSnapshotRequest, CreateSnapshotResponse, Status};
-use ozone_tables::{LastSnapshotKey, NewestFirst, SnapshotIndexKey, SnapshotKey};
 use time::OffsetDateTime;
 use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;

@@ -1,9 +1,9 @@
 //! DeleteSnapshot: hides the snapshot immediately. [`super::reclaim`] frees its space in the background.
 
+use ozone_om_schema::{DeletedSnapshotKey, NewestFirst, SnapshotIndexKey, SnapshotKey};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::{DeleteSnapshotRequest, DeleteSnapshotResponse};
-use ozone_tables::{DeletedSnapshotKey, NewestFirst, SnapshotIndexKey, SnapshotKey};
 
 use crate::access::rights::{Access, Mounts};
 use crate::error::Result;

@@ -7,7 +7,7 @@ use crate::error::Result;
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Targets, Verb};
 use crate::state::reads::inode::without_map;
 use crate::state::snapshots::changes::Comparison;
-use crate::state::snapshots::changes::history::History;
+use crate::state::snapshots::changes::versions::History;
 use crate::state::target::Target;
 use crate::state::{namespace, snapshots};
 use crate::store::View;

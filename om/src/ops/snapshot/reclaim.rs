@@ -5,9 +5,9 @@
 //! still holds the reference, the key does not change. The references to free therefore lie between the index of this
 //! snapshot and that of the next newer one.
 
+use ozone_om_schema::DeletedSnapshotKey;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{ReclaimSnapshotRequest, ReclaimSnapshotResponse};
-use ozone_tables::DeletedSnapshotKey;
 
 use crate::access::rights::Access;
 use crate::error::Result;

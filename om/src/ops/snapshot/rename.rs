@@ -1,9 +1,9 @@
 //! RenameSnapshot: changes the name of a snapshot, which then no longer belongs to a schedule.
 
+use ozone_om_schema::{NewestFirst, SnapshotIndexKey, SnapshotKey};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::{RenameSnapshotRequest, RenameSnapshotResponse, Status};
-use ozone_tables::{NewestFirst, SnapshotIndexKey, SnapshotKey};
 
 use crate::access::rights::Access;
 use crate::error::{OmError, Result};

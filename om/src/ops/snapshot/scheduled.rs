@@ -1,11 +1,11 @@
 //! TakeScheduledSnapshots: serves one slot of several buckets, whose new snapshots share a checkpoint.
 
+use ozone_om_schema::{BucketSettingKey, LastSnapshotKey};
 use ozone_proto::namespace::{
     DueBucket, SnapshotRow, TakeScheduledSnapshotsRequest, TakeScheduledSnapshotsResponse,
 };
 use ozone_proto::om::Status;
 use ozone_proto::settings::{SettingKind, SnapshotSchedule};
-use ozone_tables::{BucketSettingKey, LastSnapshotKey};
 use time::macros::format_description;
 use uuid::Uuid;
 

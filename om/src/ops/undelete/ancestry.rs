@@ -1,8 +1,8 @@
 //! Finds the directories that a kept file has been in. Each may be live, also under another name, or kept itself.
 
+use ozone_om_schema::{FileId, InodeKey, KeptFileKey};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, KeptFileRow, Quota};
-use ozone_tables::{FileId, InodeKey, KeptFileKey};
 
 use crate::access::kept_files::FormerName;
 use crate::error::Result;

@@ -4,9 +4,9 @@ use std::sync::atomic::Ordering;
 
 use ozone_kv::EncodeKey;
 use ozone_model::NativeAcl;
+use ozone_om_schema::KeptFileKey;
 use ozone_proto::namespace::{BucketRow, DirRef, InodeRow, KeptFileRow, LostNames};
 use ozone_proto::undelete::{DeletedEntry, ListDeletedRequest, ListDeletedResponse, MissingNames};
-use ozone_tables::KeptFileKey;
 
 use super::ancestry::Ancestry;
 use super::{normalized, prefix_below};

@@ -8,10 +8,10 @@ pub mod list;
 mod purge;
 mod restore;
 
+use ozone_om_schema::KeptFileKey;
 use ozone_proto::namespace::{DirRef, KeptFileRow};
 use ozone_proto::om::Status;
 use ozone_proto::undelete::{DeletedName, Progress, SkippedName};
-use ozone_tables::KeptFileKey;
 
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use ozone_om_schema::{FileId, InodeKey, KeptFileKey};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{
@@ -15,7 +16,6 @@ use ozone_proto::namespace::{
 use ozone_proto::om::Status;
 use ozone_proto::undelete::{UndeleteRequest, UndeleteResponse};
 use ozone_proto::version::VersionId;
-use ozone_tables::{FileId, InodeKey, KeptFileKey};
 
 use super::ancestry::{Ancestry, find_marker};
 use super::{Stop, check_count, for_each, normalized, prefix_below, skip};

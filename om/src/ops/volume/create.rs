@@ -1,10 +1,10 @@
 //! CreateVolume.
 
 use ozone_common::names;
+use ozone_om_schema::{VolumeIdKey, VolumeKey, VolumeName};
 use ozone_proto::ids::VolumeId;
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, VolumeRow};
 use ozone_proto::om::{CreateVolumeRequest, CreateVolumeResponse, Status};
-use ozone_tables::{VolumeIdKey, VolumeKey, VolumeName};
 
 use crate::access::new_objects;
 use crate::access::rights::{Access, Right};

@@ -1,9 +1,9 @@
 //! DeleteVolume.
 
+use ozone_om_schema::{VolumeIdKey, VolumeKey};
 use ozone_proto::ids::VolumeId;
 use ozone_proto::namespace::DirRef;
 use ozone_proto::om::{DeleteVolumeRequest, DeleteVolumeResponse, Status};
-use ozone_tables::{VolumeIdKey, VolumeKey};
 
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result};

@@ -3,9 +3,9 @@
 mod recover;
 mod update;
 
+use ozone_om_schema::FileId;
 use ozone_proto::namespace::{Extent, LeaseStep, UpdateWriteLeaseRequest};
 use ozone_proto::om::om_request::Body;
-use ozone_tables::FileId;
 
 use crate::error::Result;
 use crate::leader::Leader;

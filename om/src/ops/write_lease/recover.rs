@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use ozone_om_schema::FileId;
 use ozone_proto::namespace::{RecoverWriteLeaseRequest, RecoverWriteLeaseResponse};
 use ozone_proto::om::Status;
-use ozone_tables::FileId;
 
 use super::Tails;
 use crate::access::rights::{Access, Right};

@@ -1,9 +1,9 @@
 //! UpdateWriteLease: applies the leader's measurement of a tail, and the steps of a recovery. Idempotent.
 
 use ozone_kv::KeyCodec;
+use ozone_om_schema::{FileId, OpenKey};
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{LeaseStep, UpdateWriteLeaseRequest, UpdateWriteLeaseResponse};
-use ozone_tables::{FileId, OpenKey};
 
 use crate::access::rights::Access;
 use crate::error::{OmError, Result};

@@ -12,9 +12,9 @@ use ozone_common::config::Config;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
 use ozone_macros::boxed_async;
+use ozone_om_schema::NamedKeyId;
 use ozone_proto::encryption::{KeyStatus, MasterKeySource, NamedKey, WrappingKey};
 use ozone_proto::om::Status;
-use ozone_tables::NamedKeyId;
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 

@@ -1,8 +1,8 @@
 //! Commits the bytes that writers have hsynced, before a request reads their files (docs/adr/0034).
 
 use futures::future::join_all;
+use ozone_om_schema::WriteLeaseKey;
 use ozone_proto::ids::BucketId;
-use ozone_tables::WriteLeaseKey;
 
 use super::Runner;
 use crate::error::Result;

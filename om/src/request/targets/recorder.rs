@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use ozone_kv::{KeyCodec, Row, RowSource, TableSpec};
+use ozone_om_schema::{ChildKey, FileId, InodeId, InodeKey, InodeWriter};
 use ozone_proto::ids::{BucketId, ObjectId};
-use ozone_tables::{ChildKey, FileId, InodeId, InodeKey, InodeWriter};
 
 use crate::error::{OmError, Result};
 use crate::leader::grants::{Footprint, Scope};

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use ozone_common::ids::BlockId;
 use ozone_model::Redundancy;
+use ozone_om_schema::FileId;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::Urgency;
-use ozone_tables::FileId;
 use tokio::sync::watch;
 
 /// The kinds of work. Each has one queue for each urgency.

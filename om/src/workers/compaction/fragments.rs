@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use ozone_common::ids::BlockId;
+use ozone_om_schema::{BlockRefKey, FileId};
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{
     BlockRefRow, BlockSource, Extent, FragmentedRow, SurveyedFile, Urgency,
 };
-use ozone_tables::{BlockRefKey, FileId};
 
 use crate::error::Result;
 use crate::state::compaction::plan::Piece;

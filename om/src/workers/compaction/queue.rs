@@ -2,8 +2,8 @@
 
 use ozone_common::ids::BlockId;
 use ozone_kv::{KeyCodec, Keys, Table};
+use ozone_om_schema::SparseBlockKey;
 use ozone_proto::namespace::{BlockRow, Urgency};
-use ozone_tables::SparseBlockKey;
 
 use super::claims::Claimed;
 use crate::error::Result;

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use ozone_common::ids::BlockId;
 use ozone_common::units::rounded_size;
 use ozone_model::Redundancy;
+use ozone_om_schema::{BlockRefKey, SparseBlockKey};
 use ozone_proto::hdds::block::Purpose;
 use ozone_proto::namespace::{StatFsResponse, Urgency};
-use ozone_tables::{BlockRefKey, SparseBlockKey};
 
 use crate::error::{OmError, Result};
 use crate::leader::Leader;

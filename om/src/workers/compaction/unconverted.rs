@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use ozone_common::ids::BlockId;
 use ozone_kv::Keys;
 use ozone_model::{Redundancy, StoragePolicy};
+use ozone_om_schema::{BlockRefKey, UnconvertedDueKey, UnconvertedKey};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{BlockRefRow, BlockSource, ConversionAttempt, Urgency};
-use ozone_tables::{BlockRefKey, UnconvertedDueKey, UnconvertedKey};
 
 use super::queue::first_entries;
 use crate::error::Result;

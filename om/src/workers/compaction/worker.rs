@@ -12,11 +12,11 @@ use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
 use ozone_macros::boxed_async;
+use ozone_om_schema::{FragmentedDueKey, LastCommandKey};
 use ozone_proto::hdds::block::Purpose;
 use ozone_proto::hdds::datanode::BlockData;
 use ozone_proto::namespace::{SettleCompactionRequest, SurveyedBlock, Urgency};
 use ozone_rpc::channel::Channels;
-use ozone_tables::{FragmentedDueKey, LastCommandKey};
 use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 

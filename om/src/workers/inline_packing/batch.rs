@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use ozone_common::rng::Rng;
 use ozone_model::StoragePolicy;
+use ozone_om_schema::{FileId, PackingDueKey};
 use ozone_proto::encryption::{Framing, Suite, WrappingKey};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
     Extent, InodeRow, PackQueueRow, PackedFile, PackedRange, Secret, extent::Source,
 };
-use ozone_tables::{FileId, PackingDueKey};
 
 use crate::error::Result;
 use crate::state::content::{extents, file_map, packing_queue};

@@ -13,11 +13,11 @@ use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_macros::boxed_async;
 use ozone_model::StoragePolicy;
+use ozone_om_schema::PackingDueKey;
 use ozone_proto::namespace::PackInlineRequest;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_rpc::channel::Channels;
-use ozone_tables::PackingDueKey;
 
 use crate::error::Result;
 use crate::ops::operation::Proposer;
@@ -221,8 +221,8 @@ impl InlinePacker {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ozone_om_schema::FileId;
     use ozone_proto::ids::{BucketId, ObjectId};
-    use ozone_tables::FileId;
 
     const THREE: StoragePolicy = ozone_model::Redundancy::THREE.on(ozone_model::DiskClass::Disk);
 

@@ -13,9 +13,9 @@ use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::{EncodeKey, Keys};
 use ozone_macros::boxed_async;
 use ozone_model::RangeSet;
+use ozone_om_schema::{BlockRefKey, UploadKey};
 use ozone_proto::epoch::WitnessOmRequest;
 use ozone_proto::namespace::{Following, JournalStep};
-use ozone_tables::{BlockRefKey, UploadKey};
 use tokio_util::sync::CancellationToken;
 
 use super::inspector::{CONCURRENCY, Inspector};
@@ -23,7 +23,7 @@ use super::propose;
 use crate::error::{OmError, Result};
 use crate::request::runner::Runner;
 use crate::state::compaction::follow::{self, Moves, Traces};
-use crate::state::content::move_journal::{self, MAX_STEP};
+use crate::state::content::move_log::{self, MAX_STEP};
 use crate::state::content::{block_refs, block_usage};
 use crate::store::rows::Rows;
 use crate::tables;
@@ -37,7 +37,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(300);
 /// Deadline: after this time a restored OM serves, and reads of moved data fail until a pass has reached it.
 const FIRST_PASS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs the passes over the journal of moves.
+/// Runs the passes over the move log.
 pub(crate) struct MoveFollower {
     runner: Arc<Runner>,
     moves: Arc<Moves>,
@@ -82,7 +82,7 @@ impl MoveFollower {
     /// Cancel safe, because each command leaves a state from which a pass can start.
     async fn step(&mut self) -> Result<Next> {
         let leader = self.runner.leader.clone();
-        let row = leader.read_cached(|rows| move_journal::state(rows)).await?;
+        let row = leader.read_cached(|rows| move_log::state(rows)).await?;
         let Some(mut following) = row.following else {
             *self = Self::new(self.runner.clone());
             Box::pin(self.close_skipped_epoch()).await?;
@@ -124,7 +124,7 @@ impl MoveFollower {
     async fn close_skipped_epoch(&self) -> Result<()> {
         let leader = &self.runner.leader;
         let is_open = leader
-            .read_cached(|rows| move_journal::has_skipped_moves(rows))
+            .read_cached(|rows| move_log::has_skipped_moves(rows))
             .await?;
         // After an error of SCM, the next tick asks again.
         if !is_open || self.is_deletion_suspended().await.unwrap_or(true) {
@@ -313,8 +313,7 @@ pub fn void_deletions(rows: &impl Rows) -> Result<Vec<JournalStep>> {
         let mut step = JournalStep::default();
         for key in &freed {
             blocks.advance(key);
-            if block_refs::is_referenced(rows, key.block)?
-                || move_journal::has_block(rows, key.block)?
+            if block_refs::is_referenced(rows, key.block)? || move_log::has_block(rows, key.block)?
             {
                 step.kept_blocks.push(key.encode().into());
             }

@@ -128,7 +128,7 @@ impl<'a> Inspector<'a> {
         let Ok(MoveRecords { records }) =
             MoveRecords::decode_length_delimited(Bytes::from(data.concat()))
         else {
-            tracing::warn!(%block, "a block of the journal of moves is incomplete");
+            tracing::warn!(%block, "a block of the move log is incomplete");
             return Ok(None);
         };
         let last_move = records.last().map_or(0, |it| it.index);

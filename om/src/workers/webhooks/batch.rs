@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use ozone_model::events::{self, Dialect, Event, EventName, Source};
+use ozone_om_schema::DeliveryKey;
 use ozone_proto::ids::VolumeId;
 use ozone_proto::journal::{JournalEntry, JournalPosition, ReadJournalRequest};
 use ozone_proto::namespace::BucketRow;
 use ozone_proto::settings::Notifications;
 use ozone_proto::webhook::DeliveryRow;
-use ozone_tables::DeliveryKey;
 use serde_json::{Value, json};
 
 use crate::access::journal;

@@ -12,10 +12,10 @@ use std::time::Duration;
 use ozone_common::supervisor;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_macros::boxed_async;
+use ozone_om_schema::DeliveryKey;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::webhook::advance_deliveries_request::Advance;
 use ozone_proto::webhook::{AdvanceDeliveriesRequest, Cursor};
-use ozone_tables::DeliveryKey;
 use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 

@@ -2,15 +2,15 @@
 
 use ozone_kv::{EncodeKey, Keys};
 use ozone_model::Redundancy;
-use ozone_om::state::content::{block_usage, extents, move_journal};
+use ozone_om::state::content::{block_usage, extents, move_log};
 use ozone_om::tables;
 use ozone_om::workers::{blocks_for_scm, void_deletions};
+use ozone_om_schema::{JournalKey, PartKey};
 use ozone_proto::epoch::BeginEpochRequest;
 use ozone_proto::fsck::{Block, LostFile, RecordLostFilesRequest};
 use ozone_proto::namespace::*;
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
-use ozone_tables::{JournalKey, PartKey};
 
 use super::rig::{CELL, Rig};
 use crate::multipart;
@@ -274,7 +274,7 @@ fn a_possible_destination_is_neither_trimmed_nor_deleted_while_a_file_is_unreada
 fn an_epoch_of_layout_16_has_skipped_moves_until_its_losses_are_accepted() {
     let mut rig = Rig::new();
     let store = rig.om.state.store().unwrap();
-    let has_skipped = || move_journal::has_skipped_moves(&*store).unwrap();
+    let has_skipped = || move_log::has_skipped_moves(&*store).unwrap();
     let accepted = JournalStep {
         answer: Some(Following {
             is_last: true,
@@ -304,11 +304,16 @@ fn a_restored_backup_of_layout_16_has_skipped_moves_although_the_om_follows_them
     for is_old in [false, true] {
         let mut rig = Rig::new();
         let (store, file) = (rig.om.state.store().unwrap(), rig.create("file"));
-        let has_skipped = || move_journal::has_skipped_moves(&*store).unwrap();
+        let has_skipped = || move_log::has_skipped_moves(&*store).unwrap();
         rig.write(&file, 0..2);
-        crate::old_rows::edit_row(&rig.om, tables::GARBAGE, &ozone_tables::GarbageKey, |row| {
-            row.journal_since.take_if(|_| is_old);
-        });
+        crate::old_rows::edit_row(
+            &rig.om,
+            tables::GARBAGE,
+            &ozone_om_schema::GarbageKey,
+            |row| {
+                row.journal_since.take_if(|_| is_old);
+            },
+        );
         rig.ok(Body::BeginEpoch(BeginEpochRequest::default()));
         assert_eq!(has_skipped(), is_old);
         rig.ok(crate::support::unlink(rig.root, "file", false, None));

@@ -10,12 +10,12 @@ use ozone_om::state::namespace::{self, versions};
 use ozone_om::state::snapshots;
 use ozone_om::store::rows::Rows;
 use ozone_om::tables;
+use ozone_om_schema::{DraftKey, FileId};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{DeleteKeyRequest, KeyArgs, PutKeyRequest, Status};
 use ozone_proto::version;
-use ozone_tables::{DraftKey, FileId};
 
 use super::rig::{CELL, Cells, Rig};
 use crate::object_store::object_store;

@@ -10,11 +10,11 @@ mod space;
 
 use ozone_om::tables;
 use ozone_om::workers::compaction::fragments;
+use ozone_om_schema::FileId;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{CompactRequest, Extent, InodeRow, Secret, SettleCompactionRequest};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{KeyArgs, PutKeyRequest, Status};
-use ozone_tables::FileId;
 
 use self::rig::{CELL, Rig};
 use crate::gdpr::create_gdpr_bucket;

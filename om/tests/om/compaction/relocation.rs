@@ -9,6 +9,7 @@ use ozone_model::{Redundancy, Scheme};
 use ozone_om::state::compaction::{plan, survey};
 use ozone_om::state::content::extents;
 use ozone_om::tables;
+use ozone_om_schema::GarbageKey;
 use ozone_proto::encryption::{Framing, Suite, WrappingKey};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
@@ -17,7 +18,6 @@ use ozone_proto::namespace::{
 };
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
-use ozone_tables::GarbageKey;
 
 use super::rig::{CELL, Cells, Rig};
 use crate::old_rows::{clear, edit_row};

@@ -11,12 +11,12 @@ use ozone_om::state::content::{block_usage, extents, file_map, resurvey};
 use ozone_om::state::{assignment, namespace, snapshots};
 use ozone_om::tables;
 use ozone_om::workers::compaction::{fragments, unconverted};
+use ozone_om_schema::FileId;
 use ozone_proto::namespace::*;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{
     BucketArgs, CreateSnapshotRequest, DeleteSnapshotRequest, SetBucketPropertyRequest, Status,
 };
-use ozone_tables::FileId;
 
 use crate::support::{Om, extent};
 

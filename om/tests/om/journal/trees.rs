@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ozone_model::events::{self, Dialect, EventName};
 use ozone_om::{access, tables};
+use ozone_om_schema::ChildKey;
 use ozone_proto::journal::{
     JournalEntry, JournalPosition, ReadJournalRequest, ReadJournalResponse,
 };
@@ -11,7 +12,6 @@ use ozone_proto::namespace::{DirRef, InodeKind};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{DeleteBucketRequest, DeleteKeyRequest, KeyArgs, Status};
 use ozone_proto::settings::Journal;
-use ozone_tables::ChildKey;
 
 use super::bounds::{SMALLEST, trim};
 use crate::objects::{self, args};

@@ -6,9 +6,9 @@ use ozone_om::state::content::file_map;
 use ozone_om::state::snapshots::diff::entry::DiffEntry;
 use ozone_om::state::{namespace, reads};
 use ozone_om::store::rows::Rows;
+use ozone_om_schema::FileId;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::*;
-use ozone_tables::FileId;
 
 /// One entry of a tree.
 #[derive(Debug, Clone, PartialEq)]

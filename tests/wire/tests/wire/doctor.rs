@@ -1,4 +1,4 @@
-//! The rules of `ozone doctor` that need a peer of an older release. `tests/tests/doctor` has the others.
+//! The rules of `ozone doctor` that need a peer of an older release. `tests/cluster/doctor` has the others.
 
 use ozone_proto::namespace::KeepAliveRequest;
 use ozone_proto::om::om_request::Body;

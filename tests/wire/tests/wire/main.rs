@@ -1,5 +1,5 @@
 //! Tests that send raw protocol messages or run servers in-process. They depend on the workspace's crates and are
-//! rebuilt with them, unlike the tests in `tests/tests`.
+//! rebuilt with them, unlike the tests in `tests/cluster`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 

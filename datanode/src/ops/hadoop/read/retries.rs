@@ -1,7 +1,7 @@
 //! Keeps the client's retries to the places where they are correct.
 //!
 //! If all datanodes fail a read, the client fetches a new token and repeats it. Within a chunk it then silently drops the
-//! bytes that the call had already taken from its buffer (`findings/ozone-client-read-retry.sh`).
+//! bytes that the call had already taken from its buffer (`tests/upstream/ozone-client-read-retry.sh`).
 
 use ozone_common::cache::Cache;
 use ozone_proto::hdds::datanode::Result as Code;

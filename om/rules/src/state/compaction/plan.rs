@@ -9,6 +9,7 @@ use ozone_blockio::{MAX_COPY_BYTES, MAX_COPY_RANGES, MAX_COPY_SOURCES};
 use ozone_common::ids::BlockId;
 use ozone_common::rng::Rng;
 use ozone_model::{Scheme, StoragePolicy};
+use ozone_om_schema::FileId;
 use ozone_proto::encryption::{Framing, Suite, WINDOW, WINDOW_CONTENT, WrappingKey};
 use ozone_proto::hdds::datanode::Reencryption;
 use ozone_proto::ids::BucketId;
@@ -16,7 +17,6 @@ use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
     BlockRefRow, BlockSource, Extent, MovedRange, RewriteExtentsRequest, Secret,
 };
-use ozone_tables::FileId;
 
 use crate::state::content::extents;
 use crate::state::redundancy;

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ozone_common::ids::BlockId;
 use ozone_model::{DiskClass, Redundancy, StoragePolicy};
+use ozone_om_schema::{BlockRefKey, FileId, NewestFirst, SnapshotBlockKey, SnapshotIndexKey};
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{BlockRefRow, BlockRow, Extent, InodeRow, SnapshotReference};
-use ozone_tables::{BlockRefKey, FileId, NewestFirst, SnapshotBlockKey, SnapshotIndexKey};
 
 use super::plan::Piece;
 use crate::error::Result;

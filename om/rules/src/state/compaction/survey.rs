@@ -9,12 +9,12 @@ use std::ops::Range;
 
 use ozone_common::ids::BlockId;
 use ozone_model::RangeSet;
+use ozone_om_schema::{BlockRefKey, FileId};
 use ozone_proto::ids::{BucketId, VolumeId};
 use ozone_proto::namespace::{
     BlockRefRow, BlockRow, Extent, InodeRow, SettleCompactionRequest, SnapshotId, SurveyedBlock,
     Urgency,
 };
-use ozone_tables::{BlockRefKey, FileId};
 
 use super::plan::Piece;
 use super::snapshot_use::{

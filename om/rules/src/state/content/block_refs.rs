@@ -12,14 +12,14 @@ use std::ops::Range;
 
 use ozone_common::ids::{BlockId, SessionId};
 use ozone_model::StoragePolicy;
+use ozone_om_schema::{
+    BlockRefKey, FileId, FreedBlockKey, InlineKey, OpenBlockKey, PinnedBlockKey, SnapshotBlockKey,
+};
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
     BlockRefRow, BlockSource, Extent, FreedBlockRow, InodeRow, OpenBlockRow, Replication,
     SurveyedBlock,
-};
-use ozone_tables::{
-    BlockRefKey, FileId, FreedBlockKey, InlineKey, OpenBlockKey, PinnedBlockKey, SnapshotBlockKey,
 };
 
 use crate::error::{OmError, Result, refuse};

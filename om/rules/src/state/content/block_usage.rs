@@ -14,18 +14,18 @@ use ozone_common::ids::BlockId;
 use ozone_kv::Keys;
 use ozone_model::{RangeSet, StoragePolicy};
 use ozone_model::{Redundancy, Scheme};
+use ozone_om_schema::{
+    BlockKey, FreedRangesKey, GarbageKey, NewestFirst, PinnedBlockKey, SnapshotIndexKey,
+    SparseBlockKey, TrimmedKey,
+};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
     BlockRow, BlockSource, GarbageTotals, Replication, SurveyedBlock, TrimRow, Urgency,
 };
-use ozone_tables::{
-    BlockKey, FreedRangesKey, GarbageKey, NewestFirst, PinnedBlockKey, SnapshotIndexKey,
-    SparseBlockKey, TrimmedKey,
-};
 
 use crate::error::{Result, refuse};
 use crate::state::apply::Apply;
-use crate::state::content::move_journal::{self, LOST_BIRTH};
+use crate::state::content::move_log::{self, LOST_BIRTH};
 use crate::state::limits::MAX_BLOCK;
 use crate::state::namespace::ROW_VERSION;
 use crate::store::rows::Rows;
@@ -250,7 +250,7 @@ pub(super) fn seal(apply: &mut Apply<'_>, block: BlockId, length: Option<u64>) -
         ..old
     };
     // The block was open at the start of the epoch, so its writer may have completed a copy in the lost history.
-    if length.is_none() && old.born < move_journal::state(apply)?.began {
+    if length.is_none() && old.born < move_log::state(apply)?.began {
         row.born = LOST_BIRTH;
     }
     let urgency = if row.shared {
@@ -444,7 +444,7 @@ pub fn settle(apply: &mut Apply<'_>, survey: &SurveyedBlock) -> Result<()> {
     row.epoch = apply.index;
     row.length = old.length.max(survey.length.min(MAX_BLOCK));
     (row.pinned, row.shared, row.unmeasured) = (survey.pinned, survey.shared, survey.unmeasured);
-    let is_kept = !survey.dead.is_empty() && move_journal::may_hold_lost_file(apply, row.born)?;
+    let is_kept = !survey.dead.is_empty() && move_log::may_hold_lost_file(apply, row.born)?;
     if !is_kept {
         trim(apply, block, &mut row, &RangeSet::from_proto(&survey.dead))?;
     }

@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 
 use ozone_common::ids::BlockId;
 use ozone_model::{Redundancy, StoragePolicy};
+use ozone_om_schema::{BlockRefKey, ConversionKey, FileId, UnconvertedDueKey, UnconvertedKey};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
     BlockRefRow, BlockSource, Conversion, ConversionAttempt, ConversionRow, PendingConversion,
     Replication, UnconvertedRow, Urgency,
 };
-use ozone_tables::{BlockRefKey, ConversionKey, FileId, UnconvertedDueKey, UnconvertedKey};
 
 use crate::error::Result;
 use crate::state::apply::Apply;

@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
+use ozone_om_schema::{FileId, FragmentedDueKey, FragmentedKey};
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{FragmentedRow, SurveyedFile, Urgency};
-use ozone_tables::{FileId, FragmentedDueKey, FragmentedKey};
 
 use crate::error::Result;
 use crate::state::apply::Apply;

@@ -1,8 +1,8 @@
 //! The unreadable files that `ozone admin fsck` has found.
 
 use ozone_common::ids::BlockId;
+use ozone_om_schema::LostFilesKey;
 use ozone_proto::fsck::LostFile;
-use ozone_tables::LostFilesKey;
 
 use crate::error::Result;
 use crate::state::content::block_refs;

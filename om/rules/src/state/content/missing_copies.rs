@@ -6,8 +6,8 @@
 use ozone_common::ids::BlockId;
 use ozone_kv::{EncodeKey, Keys};
 use ozone_model::Redundancy;
+use ozone_om_schema::BlockRefKey;
 use ozone_proto::namespace::{MissingCopies, Urgency};
-use ozone_tables::BlockRefKey;
 
 use crate::error::Result;
 use crate::state::apply::Apply;

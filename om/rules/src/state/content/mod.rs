@@ -10,7 +10,7 @@ pub mod file_map;
 pub mod fragmented_files;
 pub mod lost_files;
 pub mod missing_copies;
-pub mod move_journal;
+pub mod move_log;
 pub mod packing_queue;
 pub mod relocation;
 pub mod resurvey;

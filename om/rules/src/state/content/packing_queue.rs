@@ -5,11 +5,11 @@
 //! keeps its map short.
 
 use ozone_kv::Keys;
+use ozone_om_schema::{FileId, PackingDueKey, PackingKey};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{
     DirRef, Extent, InodeRef, InodeRow, PackQueueRow, SnapshotRow, extent::Source,
 };
-use ozone_tables::{FileId, PackingDueKey, PackingKey};
 
 use crate::error::Result;
 use crate::state::apply::Apply;

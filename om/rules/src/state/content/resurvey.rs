@@ -2,9 +2,9 @@
 //! once after the upgrade that lets the data of snapshots move. The snapshots of an idle bucket may never expire.
 
 use ozone_kv::{EncodeKey, Keys, Raw};
+use ozone_om_schema::{PinnedBlockKey, ResurveyKey};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::Urgency;
-use ozone_tables::{PinnedBlockKey, ResurveyKey};
 
 use crate::error::Result;
 use crate::state::apply::Apply;

@@ -6,11 +6,11 @@
 use std::collections::HashSet;
 
 use ozone_model::ContentUsage;
+use ozone_om_schema::{FileId, WriteLeaseKey};
 use ozone_proto::ids::VolumeId;
 use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{DirRef, Extent, InodeRow, WriteLeaseRow};
 use ozone_proto::om::Status;
-use ozone_tables::{FileId, WriteLeaseKey};
 
 use super::extents;
 use super::file_map::{self, Change};

@@ -8,10 +8,10 @@ use std::collections::HashMap;
 
 use ozone_kv::{EncodeKey, Raw};
 use ozone_model::acl;
+use ozone_om_schema::{FormerDirectoryKey, FormerDirectoryOrderKey, InodeKey};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::journal::JournalPosition;
 use ozone_proto::namespace::{DirRef, InodeRow};
-use ozone_tables::{FormerDirectoryKey, FormerDirectoryOrderKey, InodeKey};
 use prost::Message;
 
 use super::head::Head;

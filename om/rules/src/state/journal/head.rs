@@ -1,9 +1,9 @@
 //! The state of one journal, and the two changes of its rows: an append, and the removal of the oldest.
 
 use ozone_kv::Raw;
+use ozone_om_schema::{BucketJournalKey, JournalDueKey, JournalHeadKey};
 use ozone_proto::ids::BucketId;
 use ozone_proto::journal::{JournalEntry, JournalHead, JournalPosition};
-use ozone_tables::{BucketJournalKey, JournalDueKey, JournalHeadKey};
 use prost::Message;
 
 use crate::error::Result;

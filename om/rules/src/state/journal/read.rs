@@ -4,10 +4,10 @@
 //! restore from a backup has undone, and so is a gap.
 
 use ozone_kv::Raw;
+use ozone_om_schema::BucketJournalKey;
 use ozone_proto::ids::BucketId;
 use ozone_proto::journal::{JournalEntry, JournalPosition};
 use ozone_proto::namespace::BucketRow;
-use ozone_tables::BucketJournalKey;
 
 use super::head::Head;
 use crate::error::Result;

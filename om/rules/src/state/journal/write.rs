@@ -1,11 +1,11 @@
 //! Records changes. Each function follows its change, and gets the inode as it is afterwards.
 
 use ozone_model::acl;
+use ozone_om_schema::{BucketKey, FileId, InodeKey};
 use ozone_proto::journal::{JournalEntry, JournalKind, JournalOperation, WriteSource};
 use ozone_proto::namespace::{
     AclEntry, BucketRow, DirRef, InodeKind, InodeRef, InodeRow, UnfinishedRow, XAttr,
 };
-use ozone_tables::{BucketKey, FileId, InodeKey};
 
 use super::bounds;
 use super::head::Head;

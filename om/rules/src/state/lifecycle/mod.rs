@@ -6,9 +6,9 @@ mod tests;
 pub mod walk;
 
 use ozone_model::{DiskClass, Redundancy, Scheme, StoragePolicy};
+use ozone_om_schema::BucketSettingKey;
 use ozone_proto::namespace::{BucketRow, DirRef, InodeKind, InodeRow, Moment, MultipartRow};
 use ozone_proto::settings::{Due, Expiry, LifecycleFilter, LifecycleRule, Setting, SettingKind};
-use ozone_tables::BucketSettingKey;
 
 use crate::error::Result;
 use crate::state::arrival;

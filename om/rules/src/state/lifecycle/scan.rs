@@ -1,9 +1,9 @@
 //! Finds the keys and versions for which an action is due, page by page.
 
+use ozone_om_schema::InodeKey;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{BucketRow, DirRef, LifecycleCandidate, Moment};
 use ozone_proto::om::ListObjectsRequest;
-use ozone_tables::InodeKey;
 
 use super::{Rank, Schedule};
 use crate::error::{Result, unless_refused};

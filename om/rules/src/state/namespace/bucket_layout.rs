@@ -1,7 +1,7 @@
 //! Bucket layouts. They differ only in how they store names; all code that handles inodes is shared.
 
+use ozone_om_schema::EntryKey;
 use ozone_proto::namespace::DirRef;
-use ozone_tables::EntryKey;
 
 use super::StoredInode;
 use super::flat::Flat;

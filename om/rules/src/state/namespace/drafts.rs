@@ -5,9 +5,9 @@
 
 use ozone_common::ids::SessionId;
 use ozone_model::ContentUsage;
+use ozone_om_schema::{DraftKey, InodeKey, KeptDraftKey};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, DraftRow, InodeRow, KeptDraftRow, OpenHolders};
-use ozone_tables::{DraftKey, InodeKey, KeptDraftKey};
 
 use super::{Slot, StoredInode, kept_drafts, unlink};
 use crate::error::{Result, refuse};

@@ -2,9 +2,9 @@
 //! special meaning, so `a` and `a/b` are independent keys.
 
 use ozone_model::prefixes::MAX_KEY;
+use ozone_om_schema::{BucketIdKey, BucketKey, EntryKey, ObjectKey};
 use ozone_proto::namespace::{DirRef, InodeRow};
 use ozone_proto::om::Status;
-use ozone_tables::{BucketIdKey, BucketKey, EntryKey, ObjectKey};
 
 use super::bucket_layout::Layout;
 use super::{Slot, StoredInode, reserved};

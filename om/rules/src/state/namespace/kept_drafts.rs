@@ -4,8 +4,8 @@
 
 use ozone_common::ids::SessionId;
 use ozone_kv::Keys;
+use ozone_om_schema::{InodeKey, KeptDraftKey};
 use ozone_proto::namespace::{DirRef, InodeRow, KeptDraftRow, OpenHolders, OrphanRow};
-use ozone_tables::{InodeKey, KeptDraftKey};
 
 use super::{drafts, unlink};
 use crate::error::{Result, refuse};

@@ -5,9 +5,9 @@
 //! every name. The balance of a subtree is thus 0 unless an inode has names inside and outside (docs/adr/0022).
 
 use ozone_model::ContentUsage;
+use ozone_om_schema::{FileId, InodeKey, LinkKey};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, InodeRef, Usage};
-use ozone_tables::{FileId, InodeKey, LinkKey};
 
 use crate::error::Result;
 use crate::state::apply::Apply;

@@ -5,9 +5,9 @@
 //! hard-linked inode can be stale: the bucket is enough to find it in `inodeTable`.
 
 use ozone_model::prefixes::is_number;
+use ozone_om_schema::{FileId, LocationKey};
 use ozone_proto::ids::{BucketId, ObjectId, VolumeId};
 use ozone_proto::namespace::{DirRef, InodeRef, InodeRow};
-use ozone_tables::{FileId, LocationKey};
 
 use super::{ROOT_ID, Slot, StoredInode, prefixes};
 use crate::error::{Result, refuse, unless_refused};

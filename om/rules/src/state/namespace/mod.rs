@@ -26,15 +26,15 @@ use std::collections::HashSet;
 use ozone_common::names;
 use ozone_kv::Keys;
 use ozone_model::prefixes::is_directory_id;
+use ozone_om_schema::{
+    BucketIdKey, BucketIds, BucketKey, ChildKey, InodeId, InodeKey, RootKey, VolumeIdKey,
+    VolumeKey, VolumeName,
+};
 use ozone_proto::ids::{BucketId, ObjectId, VolumeId};
 use ozone_proto::namespace::{
     BucketRow, DirRef, Inode, InodeKind, InodeRef, InodeRow, LocationRow, VolumeRow,
 };
 use ozone_proto::om::Status;
-use ozone_tables::{
-    BucketIdKey, BucketIds, BucketKey, ChildKey, InodeId, InodeKey, RootKey, VolumeIdKey,
-    VolumeKey, VolumeName,
-};
 
 use crate::error::{OmError, Result, refuse};
 use crate::state::limits;

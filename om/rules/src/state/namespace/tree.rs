@@ -1,9 +1,9 @@
 //! The filesystem-optimized layout. A bucket is a tree, and entries are keyed by their parent's id. Keys of the object
 //! interface are paths in that tree.
 
+use ozone_om_schema::{ChildKey, EntryKey};
 use ozone_proto::namespace::DirRef;
 use ozone_proto::version;
-use ozone_tables::{ChildKey, EntryKey};
 
 use super::bucket_layout::Layout;
 use super::cursor::DirectoryCursor;

@@ -3,12 +3,12 @@
 use ozone_common::ids::SessionId;
 use ozone_kv::Keys;
 use ozone_model::ContentUsage;
+use ozone_om_schema::{FileId, InodeKey, SessionOrphanKey};
 use ozone_proto::ids::{BucketId, ObjectId, VolumeId};
 use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{
     Change, DeletedRow, DirRef, InodeKind, InodeRow, OpenHolders, OrphanRow,
 };
-use ozone_tables::{FileId, InodeKey, SessionOrphanKey};
 
 use crate::error::Result;
 use crate::state::apply::Apply;

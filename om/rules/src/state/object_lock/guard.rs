@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, HashSet};
 
 use ozone_kv::{KeyCodec, Table};
+use ozone_om_schema::InodeKey;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{InodeLock, InodeRow, Moment};
 use ozone_proto::om::Status;
 use ozone_proto::settings::RetentionMode;
 use ozone_proto::version::VersionId;
-use ozone_tables::InodeKey;
 
 use super::{forbids_redundancy, inside, is_in_use, refusal};
 use crate::error::Result;

@@ -3,12 +3,12 @@
 pub(crate) mod guard;
 
 use ozone_model::Redundancy;
+use ozone_om_schema::InodeKey;
 use ozone_proto::namespace::{
     BucketRow, DirRef, InodeKind, InodeLock, InodeRow, Moment, Replication,
 };
 use ozone_proto::om::Status;
 use ozone_proto::settings::{DefaultRetention, LockChange, ObjectLock, RetentionMode};
-use ozone_tables::InodeKey;
 use time::OffsetDateTime;
 
 use crate::error::{OmError, Result, refuse};

@@ -2,13 +2,13 @@
 
 use ozone_common::checksum::crc32c;
 use ozone_model::prefixes::split;
+use ozone_om_schema::FileId;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     DirRef, Extent, FileMap, GetAttrRequest, GetAttrResponse, GetExtentsRequest,
     GetExtentsResponse, InodeRef, InodeRow, LookupRequest, LookupResponse, OpenRequest,
     OpenResponse, extent::Source,
 };
-use ozone_tables::FileId;
 
 use super::snapshots;
 use crate::error::{Result, refuse};

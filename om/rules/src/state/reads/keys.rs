@@ -3,13 +3,13 @@
 //! A filesystem-optimized bucket is listed depth first from the start key, so keys are ordered component by component.
 //! An object-store bucket is listed in byte order.
 
+use ozone_om_schema::FileId;
 use ozone_proto::namespace::GetExtentsRequest;
 use ozone_proto::namespace::{BucketRow, DirRef, Inode, InodeRow};
 use ozone_proto::om::{
     KeyArgs, KeyInfo, ListKeysRequest, ListKeysResponse, ReadKeyRequest, ReadKeyResponse,
 };
 use ozone_proto::version;
-use ozone_tables::FileId;
 
 use super::{PAGE_BYTES, reply_size};
 use crate::error::Result;

@@ -1,6 +1,7 @@
 //! Listings of directories, volumes and buckets. All are paged, so memory use is bounded.
 
 use ozone_kv::Keys;
+use ozone_om_schema::{BucketKey, VolumeKey};
 use ozone_proto::ids::VolumeId;
 use ozone_proto::namespace::{BucketRow, DirRef, Inode, InodeRow, ReadDirRequest, ReadDirResponse};
 use ozone_proto::om::{
@@ -8,7 +9,6 @@ use ozone_proto::om::{
     ListBucketsRequest, ListBucketsResponse, ListVolumeRequest, ListVolumeResponse,
     list_volume_request::Scope,
 };
-use ozone_tables::{BucketKey, VolumeKey};
 
 use super::inode::without_map;
 use super::{PAGE_BYTES, reply_size, snapshots};

@@ -2,13 +2,13 @@
 
 use ozone_kv::Keys;
 use ozone_model::Redundancy;
+use ozone_om_schema::SnapshotKey;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{DirRef, Inode, InodeKind, InodeRow, SnapshotRow};
 use ozone_proto::om::{
     ListSnapshotRequest, ListSnapshotResponse, SnapshotInfo, SnapshotInfoRequest,
     SnapshotInfoResponse,
 };
-use ozone_tables::SnapshotKey;
 
 use crate::error::{Result, refuse};
 use crate::state::content::conversion;

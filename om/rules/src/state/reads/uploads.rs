@@ -1,11 +1,11 @@
 //! Paged listings of unfinished multipart uploads and their parts.
 
+use ozone_om_schema::{BucketKey, PartKey, UploadKey};
 use ozone_proto::namespace::{BucketRow, InodeRow, MultipartRow, ObjectChecksum};
 use ozone_proto::om::{
     KeyArgs, ListMultipartUploadsRequest, ListMultipartUploadsResponse, MultipartUploadInfo,
     MultipartUploadListPartsRequest, MultipartUploadListPartsResponse, PartInfo, Status,
 };
-use ozone_tables::{BucketKey, PartKey, UploadKey};
 
 use crate::error::{OmError, Result};
 use crate::state::bucket_settings::owner_takes_key;

@@ -16,8 +16,8 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use bytes::Bytes;
 use ozone_kv::{Batch, Keys};
+use ozone_om_schema::{ReplyClientKey, ReplyKey};
 use ozone_proto::namespace::{RetryCacheClientRow, RetryCacheRow};
-use ozone_tables::{ReplyClientKey, ReplyKey};
 
 use self::unacknowledged::Unacknowledged;
 use crate::error::{OmError, Result, refuse};

@@ -5,9 +5,9 @@
 //! snapshot have the index that follows it, so each name has one entry. A name that has come and gone has none,
 //! but its directory has one, because it has new times.
 
+use ozone_om_schema::{ChangeLogEntry, ChangeLogKey, InodeKey};
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::DirRef;
-use ozone_tables::{ChangeLogEntry, ChangeLogKey, InodeKey};
 
 use crate::error::Result;
 use crate::state::apply::Apply;

@@ -4,9 +4,9 @@
 //! if no client can have cached other content under that key. The departure proves that if it has the snapshot's content
 //! and date, because each edit and each new name changes the date. A missing departure proves nothing.
 
+use ozone_om_schema::{DepartureKey, DepartureOrderKey, RestoreKey};
 use ozone_proto::namespace::{DirRef, InodeRow};
 use ozone_proto::restore::Departure;
-use ozone_tables::{DepartureKey, DepartureOrderKey, RestoreKey};
 
 use crate::error::Result;
 use crate::state::apply::Apply;

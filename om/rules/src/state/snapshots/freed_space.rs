@@ -6,13 +6,13 @@
 use ozone_common::ids::{BlockId, SessionId};
 use ozone_kv::{EncodeKey, KeyCodec, Keys, Table, ValueCodec};
 use ozone_model::Redundancy;
+use ozone_om_schema::{
+    BlockRefKey, BucketIdKey, DeletedSnapshotKey, LastCommandKey, OpenBlockKey, PinnedBlockKey,
+    SessionScoped, SnapshotBlockKey,
+};
 use ozone_proto::ids::{BucketId, VolumeId};
 use ozone_proto::namespace::{
     BlockRefRow, BlockRow, FreedSpace, MeasureSnapshotResponse, SnapshotRow, Urgency,
-};
-use ozone_tables::{
-    BlockRefKey, BucketIdKey, DeletedSnapshotKey, LastCommandKey, OpenBlockKey, PinnedBlockKey,
-    SessionScoped, SnapshotBlockKey,
 };
 use prost::Message;
 

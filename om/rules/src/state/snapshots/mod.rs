@@ -22,10 +22,10 @@ use std::time::Duration;
 
 use ozone_common::names;
 use ozone_kv::Keys;
+use ozone_om_schema::{Counter, NewestFirst, SnapshotCountKey, SnapshotIndexKey, SnapshotKey};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::SnapshotRow;
 use ozone_proto::om::{SnapshotInfo, SnapshotStatusProto, Status};
-use ozone_tables::{Counter, NewestFirst, SnapshotCountKey, SnapshotIndexKey, SnapshotKey};
 
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;

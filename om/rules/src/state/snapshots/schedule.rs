@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 
 use ozone_kv::Keys;
+use ozone_om_schema::{BucketSettingKey, ChangeLogKey, SnapshotKey};
 use ozone_proto::namespace::{BucketRow, Moment, SnapshotRow};
 use ozone_proto::settings::{SettingKind, SnapshotSchedule, TypedSetting};
-use ozone_tables::{BucketSettingKey, ChangeLogKey, SnapshotKey};
 
 use crate::error::Result;
 use crate::state::snapshots::holds;

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use ozone_model::{BucketQuota, ContentUsage, Redundancy};
+use ozone_om_schema::{BucketIdKey, FileId, HeldKey, SnapshotIndexKey, WrittenKey};
 use ozone_proto::ids::{BucketId, VolumeId};
 use ozone_proto::namespace::{Amount, BucketRow, HeldRow, InodeRow, SnapshotRow, WrittenRow};
-use ozone_tables::{BucketIdKey, FileId, HeldKey, SnapshotIndexKey, WrittenKey};
 
 use super::limits;
 use crate::error::{Result, refuse};

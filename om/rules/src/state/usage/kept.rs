@@ -4,9 +4,9 @@
 //! space of their orphans. While a session holds an orphan, that cannot give way, and counts as [unlinked](super::unlinked).
 
 use ozone_model::ContentUsage;
+use ozone_om_schema::KeptUsageKey;
 use ozone_proto::ids::{BucketId, VolumeId};
 use ozone_proto::namespace::{Amount, DirRef, KeptUsageRow, OrphanRow};
-use ozone_tables::KeptUsageKey;
 
 use crate::error::Result;
 use crate::state::apply::Apply;

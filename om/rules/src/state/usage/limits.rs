@@ -4,13 +4,13 @@ use std::borrow::Cow;
 
 use ozone_common::ids::SessionId;
 use ozone_model::BucketQuota;
+use ozone_om_schema::{BucketIdKey, BucketKey, InodeKey};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{
     Amount, BucketRow, DirRef, LocationRow, Quota, QuotaMode, Reservation, ReservationRecall,
     Usage, VolumeRow,
 };
 use ozone_proto::om::Status;
-use ozone_tables::{BucketIdKey, BucketKey, InodeKey};
 
 use super::scopes::QuotaPath;
 use super::{held, unlinked, users};

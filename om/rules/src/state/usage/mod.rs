@@ -18,9 +18,9 @@ pub mod users;
 use std::collections::BTreeMap;
 
 use ozone_model::ContentUsage;
+use ozone_om_schema::{FileId, InodeKey};
 use ozone_proto::ids::{BucketId, ObjectId, VolumeId};
 use ozone_proto::namespace::{Amount, BucketRow, DirRef, InodeRow, LocationRow, Usage};
-use ozone_tables::{FileId, InodeKey};
 
 use crate::error::Result;
 use crate::state::apply::Apply;

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use ozone_kv::{KeyCodec, Table};
 use ozone_model::ContentUsage;
+use ozone_om_schema::{BucketIdKey, BucketIds, ObjectKey, OwnerKey, OwnerShare};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, InodeShare, OwnerUsage, Usage};
-use ozone_tables::{BucketIdKey, BucketIds, ObjectKey, OwnerKey, OwnerShare};
 
 use crate::error::{OmError, Result};
 use crate::state::apply::Apply;

@@ -5,8 +5,8 @@
 
 use ozone_kv::Keys;
 use ozone_model::{BucketQuota, ContentUsage};
+use ozone_om_schema::{BucketIdKey, BucketKey, FileId, PartKey};
 use ozone_proto::namespace::{BucketRow, Correction, DirRef, Usage};
-use ozone_tables::{BucketIdKey, BucketKey, FileId, PartKey};
 
 use crate::error::Result;
 use crate::state::namespace::{self, StoredInode, bucket_layout, links, unlink};

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use ozone_model::Redundancy;
+use ozone_om_schema::{BucketKey, Counter, FileId, VersionCreditKey};
 use ozone_proto::namespace::{Amount, BucketRow, DirRef, Extent, InodeRow, Usage};
-use ozone_tables::{BucketKey, Counter, FileId, VersionCreditKey};
 
 use crate::error::{Result, unless_refused};
 use crate::state::apply::Apply;

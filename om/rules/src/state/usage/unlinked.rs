@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 
 use ozone_common::ids::SessionId;
 use ozone_model::{BucketQuota, ContentUsage};
+use ozone_om_schema::{BucketIdKey, FileId, InodeKey, KeptDraftKey, UnlinkedKey};
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{
     Amount, BucketRow, Correction, DirRef, OrphanCharge, OrphanRow, Quota, Usage,
 };
 use ozone_proto::om::Status;
-use ozone_tables::{BucketIdKey, FileId, InodeKey, KeptDraftKey, UnlinkedKey};
 
 use super::scopes::QuotaPath;
 use super::{kept, limits};

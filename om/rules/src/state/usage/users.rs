@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use ozone_kv::Keys;
 use ozone_model::BucketQuota;
+use ozone_om_schema::{BucketKey, UserKey};
 use ozone_proto::namespace::{Amount, BucketRow, QuotaMode, UserRow};
-use ozone_tables::{BucketKey, UserKey};
 
 use super::{held, limits, unlinked};
 use crate::error::Result;

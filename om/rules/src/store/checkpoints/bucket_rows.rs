@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use ozone_kv::{Db, EncodeKey, ExtractError, KeyRange, RowSource, Selection, TableSpec, key_after};
 use ozone_model::prefixes::{ancestors, number_of};
+use ozone_om_schema::{BucketIdKey, BucketKey, InodeId, RulesKey, VolumeIdKey, VolumeKey};
 use ozone_proto::ids::{BucketId, VolumeId};
 use ozone_proto::namespace::SnapshotRow;
-use ozone_tables::{BucketIdKey, BucketKey, InodeId, RulesKey, VolumeIdKey, VolumeKey};
 
 use crate::tables;
 
@@ -27,7 +27,7 @@ enum Scope {
     BelowIds,
     /// `/<volume>/<bucket>/…`
     BelowNames,
-    /// Keys that begin with a [`FileId`](ozone_tables::FileId).
+    /// Keys that begin with a [`FileId`](ozone_om_schema::FileId).
     Files,
     /// Keys that begin with an object id or the number of a prefix, and end with the bucket id.
     Locations,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use ozone_kv::{Db, DbOptions, KeyCodec, KvError, Row, RowSource, TableSpec};
-use ozone_tables::RelocationKey;
+use ozone_om_schema::RelocationKey;
 use parking_lot::RwLock;
 use uuid::Uuid;
 

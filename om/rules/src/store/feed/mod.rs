@@ -13,8 +13,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ozone_kv::{Batch, Op};
+use ozone_om_schema::comparison;
 use ozone_proto::monitor::{CopyCursor, FollowRequest, FollowResponse, RowChange};
-use ozone_tables::comparison;
 use parking_lot::Mutex;
 
 use self::stamps::Stamps;
@@ -242,8 +242,8 @@ fn copy_pages(rows: &impl Rows, response: &mut FollowResponse) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use ozone_kv::{DbOptions, EncodeKey, RowSource, TableSpec, WriteTarget};
+    use ozone_om_schema::{Counter, LastCommandKey, OwnerKey, TokenKey, partitions};
     use ozone_proto::ids::BucketId;
-    use ozone_tables::{Counter, LastCommandKey, OwnerKey, TokenKey, partitions};
     use rand::{RngExt, SeedableRng};
 
     use super::*;

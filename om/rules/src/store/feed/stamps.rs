@@ -1,4 +1,4 @@
-//! When each [slot](ozone_tables::partitions) of the observed rows has last changed. A reader that has missed changes
+//! When each [slot](ozone_om_schema::partitions) of the observed rows has last changed. A reader that has missed changes
 //! then compares only those slots.
 //!
 //! The stamps are not replicated. A member saves its own beside the database, and starts afresh if they lag behind that.
@@ -9,7 +9,7 @@ use std::path::Path;
 use bytes::{Buf, BufMut};
 use ozone_common::checksum::crc32c;
 use ozone_common::disk::{Disk, RealDisk, replace_file};
-use ozone_tables::partitions::{self, SLOTS};
+use ozone_om_schema::partitions::{self, SLOTS};
 
 /// In the directory of the database, so that it goes when that is replaced.
 const FILE_NAME: &str = "FEED-STAMPS";

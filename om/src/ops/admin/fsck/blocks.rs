@@ -2,14 +2,14 @@
 
 use ozone_common::ids::{BlockId, ContainerId};
 use ozone_kv::{EncodeKey, Keys};
+use ozone_om_schema::{BlockRefKey, FileId, InodeKey};
 use ozone_proto::fsck::{Block, BlockPage, BlockUse, ListReferenced, MAX_ITEMS};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{BlockRefRow, BlockRow, DirRef, InodeRef};
-use ozone_tables::{BlockRefKey, FileId, InodeKey};
 
 use crate::error::Result;
 use crate::state::content::file_map::loans;
-use crate::state::content::{block_refs, block_usage, conversion, move_journal};
+use crate::state::content::{block_refs, block_usage, conversion, move_log};
 use crate::state::namespace::{links, locations};
 use crate::state::reads::paths;
 use crate::store::rows::Rows;
@@ -101,7 +101,7 @@ pub(crate) fn freed(rows: &impl Rows, after: &[u8]) -> Result<BlockPage> {
 pub(crate) fn use_of(rows: &impl Rows, Block { container, local }: Block) -> Result<BlockUse> {
     let block = BlockId::new(container, local);
     Ok(
-        if block_refs::is_referenced(rows, block)? || move_journal::has_block(rows, block)? {
+        if block_refs::is_referenced(rows, block)? || move_log::has_block(rows, block)? {
             BlockUse::Referenced
         } else if block_refs::is_open(rows, block)? {
             BlockUse::Open

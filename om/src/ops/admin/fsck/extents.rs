@@ -5,10 +5,10 @@
 
 use ozone_kv::{EncodeKey, Encoded, KeyCodec, Keys, Table};
 use ozone_model::Redundancy;
+use ozone_om_schema::{BucketIdKey, BucketKey, FileId, LastCommandKey, PartKey, VersionKey};
 use ozone_proto::fsck::{ExtentCursor, ExtentPage, ListExtents, PartialFile, Scope, Stage};
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow};
-use ozone_tables::{BucketIdKey, BucketKey, FileId, LastCommandKey, PartKey, VersionKey};
 
 use super::page::Page;
 use super::{prefixes, scope};

@@ -14,7 +14,7 @@ use crate::access::rights::Access;
 use crate::error::{Result, refuse};
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Targets, Verb};
 use crate::replica::Replica;
-use crate::state::content::{lost_files, move_journal};
+use crate::state::content::{lost_files, move_log};
 use crate::store::rows::Rows;
 
 /// The local id in a token for a whole container.
@@ -34,7 +34,7 @@ impl LeaderOperation for FsckRequest {
         let leader = ctx.leader.clone();
         if let Query::Following(request) = &query
             && leader
-                .read_cached(|rows| move_journal::is_following(rows))
+                .read_cached(|rows| move_log::is_following(rows))
                 .await?
         {
             let step = JournalStep {
@@ -42,7 +42,7 @@ impl LeaderOperation for FsckRequest {
                 ..Default::default()
             };
             ctx.proposer
-                .propose_checked(move_journal::command(step))
+                .propose_checked(move_log::command(step))
                 .await?;
         }
         ctx.leader
@@ -52,10 +52,10 @@ impl LeaderOperation for FsckRequest {
 }
 
 fn answer(query: Query, rows: &impl Rows, replica: &Replica) -> Result<FsckResponse> {
-    let journal = move_journal::state(rows)?;
+    let journal = move_log::state(rows)?;
     let mut reply = FsckResponse {
         cluster_id: replica.blocks.cluster_id().to_owned(),
-        has_skipped_moves: move_journal::has_skipped_moves(rows)?,
+        has_skipped_moves: move_log::has_skipped_moves(rows)?,
         following: journal.following.map(|it| FollowProgress {
             is_running: it.answered < it.requested,
             problem: it.problem,

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use ozone_common::ids::BlockId;
+use ozone_om_schema::{BlockRefKey, FileId};
 use ozone_proto::fsck::{Block, BlockExtent, FileExtents, MAX_ITEMS, PartialFile};
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{Extent, InodeRow, extent::Source};
-use ozone_tables::{BlockRefKey, FileId};
 
 use super::blocks::listed;
 use crate::error::{Result, unless_refused};

@@ -2,9 +2,9 @@
 //! directories and file handles.
 
 use ozone_model::prefixes::{ancestors, directory_id, is_number, number_of};
+use ozone_om_schema::PrefixKey;
 use ozone_proto::ids::{ObjectId, VolumeId};
 use ozone_proto::namespace::{DirRef, PrefixRow};
-use ozone_tables::PrefixKey;
 
 use super::page::Page;
 use crate::error::Result;

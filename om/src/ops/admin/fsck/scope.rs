@@ -1,9 +1,9 @@
 //! Resolves the path of a check once, so that a later rename of its directory does not matter.
 
 use ozone_kv::EncodeKey;
+use ozone_om_schema::{BucketKey, VersionKey};
 use ozone_proto::fsck::Scope;
 use ozone_proto::namespace::DirRef;
-use ozone_tables::{BucketKey, VersionKey};
 
 use crate::error::Result;
 use crate::state::namespace::{self, flat, key_path};

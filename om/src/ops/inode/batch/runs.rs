@@ -7,13 +7,13 @@
 use std::collections::HashSet;
 
 use ozone_model::BucketQuota;
+use ozone_om_schema::HeldKey;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::batch_part::Change as Part;
 use ozone_proto::namespace::{
     BatchOutcome, BatchPart, BatchRequest, BatchResponse, Change, DirRef, Inode,
 };
 use ozone_proto::om::Status;
-use ozone_tables::HeldKey;
 use prost::Message;
 
 use super::{is_accepted, precondition, trailing_create};

@@ -1,5 +1,6 @@
 //! AdvanceRestore: applies all steps of one plan, or none.
 
+use ozone_om_schema::{Counter, RestoredLinkKey};
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::QuotaMode;
 use ozone_proto::om::Status;
@@ -7,7 +8,6 @@ use ozone_proto::restore::restore_step::Action;
 use ozone_proto::restore::{
     AdvanceRestoreRequest, AdvanceRestoreResponse, RestorePhase, RestoreStep,
 };
-use ozone_tables::{Counter, RestoredLinkKey};
 
 use super::{clone, job, steps};
 use crate::access::rights::{Access, Right};

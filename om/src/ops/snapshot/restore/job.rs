@@ -1,9 +1,9 @@
 //! The row of a job, from its beginning to its end. A bucket keeps the row of its last job.
 
+use ozone_om_schema::RestoreKey;
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{BucketRow, DirRef, SnapshotRow};
 use ozone_proto::restore::{RestoreCursor, RestoreFrame, RestoreJob, RestorePhase, RestoreState};
-use ozone_tables::RestoreKey;
 
 use super::steps;
 use crate::error::{Result, unless_refused};

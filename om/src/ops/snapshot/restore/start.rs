@@ -1,9 +1,9 @@
 //! RestoreSnapshot: takes the undo snapshot and begins the job, in one command.
 
+use ozone_om_schema::SnapshotKey;
 use ozone_proto::namespace::{BucketRow, SnapshotRow};
 use ozone_proto::om::Status;
 use ozone_proto::restore::{RestoreJob, RestoreResponse, RestoreSnapshotRequest};
-use ozone_tables::SnapshotKey;
 use uuid::Uuid;
 
 use super::control::{owned_bucket, owner_of};

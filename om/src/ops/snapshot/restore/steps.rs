@@ -1,5 +1,6 @@
 //! Applies the steps of a plan. A step is refused if the live tree is no longer as the planner saw it.
 
+use ozone_om_schema::{FileId, InodeKey};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::journal::{JournalOperation, WriteSource};
 use ozone_proto::namespace::{
@@ -8,7 +9,6 @@ use ozone_proto::namespace::{
 };
 use ozone_proto::restore::restore_step::Action;
 use ozone_proto::restore::{InodeCopy, RestoreJob, RestoreStep};
-use ozone_tables::{FileId, InodeKey};
 
 use super::attributes;
 use super::clone::files::NewFiles;

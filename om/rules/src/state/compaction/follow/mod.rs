@@ -1,4 +1,4 @@
-//! Finds the present places of extents in the journal of moves (docs/adr/0080).
+//! Finds the present places of extents in the move log (docs/adr/0080).
 //!
 //! A record only says that a copy was made. For example, a backup maps file F to block A. Conversion has since copied A
 //! to B, and a rewrite has copied half of B to C. A is deleted, and that half of B is trimmed. The journal yields all
@@ -13,13 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use ozone_common::ids::BlockId;
 use ozone_kv::EncodeKey;
 use ozone_model::RangeSet;
+use ozone_om_schema::{BlockRefKey, FileId, PartKey};
 use ozone_proto::ids::VolumeId;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
     BlockRefRow, BlockSource, Extent, FollowedMove, MoveRecord, MovedRange, MovedRanges,
     MultipartRow, Secret,
 };
-use ozone_tables::{BlockRefKey, FileId, PartKey};
 use prost::Message;
 
 pub use self::holdings::Holdings;
@@ -28,7 +28,7 @@ use super::snapshot_use::deciding_snapshots;
 use super::survey::visit_extents;
 use crate::error::{OmError, Result};
 use crate::state::content::file_map::loans::row_in_use;
-use crate::state::content::move_journal::MAX_STEP;
+use crate::state::content::move_log::MAX_STEP;
 use crate::state::content::{block_usage, extents, file_map};
 use crate::state::namespace::{self, locations};
 use crate::state::snapshots;

@@ -6,7 +6,7 @@ use ozone_proto::ids::{BucketId, ObjectId};
 
 use super::*;
 use crate::state::compaction::plan::{Keys, lay_out};
-use crate::state::content::move_journal::records_of;
+use crate::state::content::move_log::records_of;
 
 const LENGTH: u64 = 100_000;
 

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use ozone_kv::Raw;
+use ozone_om_schema::{FileId, InlineKey};
 use ozone_proto::namespace::{Extent, InlineSource};
-use ozone_tables::{FileId, InlineKey};
 
 use super::loans;
 use crate::error::{OmError, Result, refuse};

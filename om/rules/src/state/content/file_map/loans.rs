@@ -8,9 +8,9 @@
 
 use std::collections::BTreeSet;
 
+use ozone_om_schema::{FileId, InodeKey, LoanKey};
 use ozone_proto::ids::{ObjectId, VolumeId};
 use ozone_proto::namespace::{DirRef, Extent, InodeRow, LoanRow, extent::Source};
-use ozone_tables::{FileId, InodeKey, LoanKey};
 
 use super::segments::{SegmentEditor, merged};
 use super::{Change, inline, put_segment, read_own, spill};

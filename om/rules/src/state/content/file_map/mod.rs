@@ -13,11 +13,11 @@ mod segments;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use ozone_kv::{Encoded, Raw};
+use ozone_om_schema::{ExtentKey, FileId};
 use ozone_proto::encryption::Framing;
 use ozone_proto::namespace::{
     BlockSource, Extent, ExtentSegment, InodeRow, MovedRange, PackedRange, Urgency, extent::Source,
 };
-use ozone_tables::{ExtentKey, FileId};
 
 use self::head::Head;
 pub use self::inline::inline_bytes;

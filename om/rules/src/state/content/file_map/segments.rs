@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use ozone_kv::Raw;
+use ozone_om_schema::FileId;
 use ozone_proto::namespace::{Extent, InodeRow};
-use ozone_tables::FileId;
 
 use super::head::Head;
 use super::{Change, SEGMENT, put_after, put_segment};

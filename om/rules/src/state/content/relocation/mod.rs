@@ -13,9 +13,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use ozone_common::ids::BlockId;
+use ozone_om_schema::{FileId, RelocationKey};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{BlockSource, Extent, Relocation};
-use ozone_tables::{FileId, RelocationKey};
 
 pub(super) use self::record::forget;
 pub use self::record::move_file;

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use ozone_common::ids::BlockId;
 use ozone_model::Redundancy;
+use ozone_om_schema::{BlockRefKey, FileId, RelocationByBlockKey, RelocationKey, SnapshotBlockKey};
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{
     BlockRefRow, BlockSource, Extent, InodeRow, MovedRange, Relocation, RelocationRow, Urgency,
 };
-use ozone_tables::{BlockRefKey, FileId, RelocationByBlockKey, RelocationKey, SnapshotBlockKey};
 
 use super::{block_of, clip};
 use crate::error::Result;

@@ -6,10 +6,10 @@
 mod later;
 pub mod purged;
 
+use ozone_om_schema::BucketJournalKey;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::journal::{JournalEntry, JournalKind, JournalOperation, JournalPosition};
 use ozone_proto::namespace::{BucketRow, DirRef, InodeRow};
-use ozone_tables::BucketJournalKey;
 
 use self::later::Later;
 use super::write::describe;

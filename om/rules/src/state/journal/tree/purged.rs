@@ -2,10 +2,10 @@
 //! displace the history, but its head bounds them and its trimming removes them.
 
 use ozone_kv::{EncodeKey, Raw};
+use ozone_om_schema::{PurgedNameKey, PurgedNameOrderKey, SortedName};
 use ozone_proto::ids::BucketId;
 use ozone_proto::journal::JournalEntry;
 use ozone_proto::namespace::{DirRef, InodeRow};
-use ozone_tables::{PurgedNameKey, PurgedNameOrderKey, SortedName};
 use prost::Message;
 
 use super::describe_present;

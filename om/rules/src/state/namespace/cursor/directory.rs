@@ -1,8 +1,8 @@
 //! The entries of one directory, merged from the tables of directories and files.
 
 use ozone_kv::{Encoded, Keys, Table};
+use ozone_om_schema::ChildKey;
 use ozone_proto::namespace::{DirRef, InodeRow};
-use ozone_tables::ChildKey;
 
 use crate::error::Result;
 use crate::state::namespace::{self, Slot, StoredInode};

@@ -1,8 +1,8 @@
 use std::collections::HashMap;
 
 use ozone_kv::Batch;
+use ozone_om_schema::ChildKey;
 use ozone_proto::namespace::InodeKind;
-use ozone_tables::ChildKey;
 
 use super::*;
 use crate::store::memory_rows::MemoryRows;

@@ -3,9 +3,9 @@
 //! A bucket has one row, which lists a few names exactly. Beyond [`MAX_RANGES`], neighbouring names merge into ranges, so a
 //! listing may report a loss that was another directory's, but never misses one.
 
+use ozone_om_schema::{KeptFileKey, KeptLossKey};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::{DirRef, KeptLossRow, LostNames};
-use ozone_tables::{KeptFileKey, KeptLossKey};
 
 use crate::error::{Result, unless_refused};
 use crate::state::apply::Apply;

@@ -9,11 +9,11 @@ pub mod losses;
 pub mod space;
 pub mod surplus;
 
-use ozone_proto::ids::ObjectId;
-use ozone_proto::namespace::{DirRef, InodeRow, KeptFileRow};
-use ozone_tables::{
+use ozone_om_schema::{
     BucketIdKey, FileId, InodeKey, KeptAgeKey, KeptFileKey, KeptInodeKey, KeptOrder,
 };
+use ozone_proto::ids::ObjectId;
+use ozone_proto::namespace::{DirRef, InodeRow, KeptFileRow};
 
 use super::{StoredInode, locations, markers, paths, unlink};
 use crate::error::{Result, refuse};

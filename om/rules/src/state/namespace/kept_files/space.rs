@@ -9,9 +9,9 @@ use std::collections::btree_map::Entry;
 use ozone_common::ids::BlockId;
 use ozone_kv::Keys;
 use ozone_model::Redundancy;
+use ozone_om_schema::{BlockRefKey, FileId, InodeKey};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::OrphanRow;
-use ozone_tables::{BlockRefKey, FileId, InodeKey};
 
 use crate::error::Result;
 use crate::state::compaction::survey::MAX_REFERENCES;

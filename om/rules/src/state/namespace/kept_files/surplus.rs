@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use ozone_kv::{EncodeKey, KeyCodec};
+use ozone_om_schema::{FileId, InodeKey, KeptAgeKey, KeptFileKey, KeptUsageKey};
 use ozone_proto::ids::{ObjectId, VolumeId};
 use ozone_proto::namespace::{
     Amount, BucketRow, DirRef, DropKeptFiles, GaveWay, OrphanRow, Shortage,
 };
-use ozone_tables::{FileId, InodeKey, KeptAgeKey, KeptFileKey, KeptUsageKey};
 
 use super::losses;
 use crate::error::Result;

@@ -8,9 +8,9 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use ozone_model::prefixes::{MAX_KEY, ancestors, directory_id, number_of, split};
+use ozone_om_schema::{InodeId, ObjectKey, PrefixKey};
 use ozone_proto::ids::{BucketId, VolumeId};
 use ozone_proto::namespace::{BucketRow, DirRef, InodeRef, PrefixRow};
-use ozone_tables::{InodeId, ObjectKey, PrefixKey};
 
 use super::{drafts_in, exists_around, notices, past};
 use crate::error::{Result, unless_refused};

@@ -11,8 +11,8 @@ pub(crate) mod notices;
 use ozone_kv::Keys;
 use ozone_model::acl;
 use ozone_model::prefixes::{directory_id, identity, replaces, split};
+use ozone_om_schema::DraftKey;
 use ozone_proto::namespace::{DirRef, DraftRow, InodeKind, InodeRow, KnownDirectory};
-use ozone_tables::DraftKey;
 
 use super::{Slot, StoredInode, flat};
 use crate::error::{Result, refuse};

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use ozone_kv::{Encoded, KeyCodec, Keys, Table, ValueCodec};
+use ozone_om_schema::{BucketKey, Counter, ObjectKey, VersionKey};
 use ozone_proto::namespace::{DirRef, InodeRow};
-use ozone_tables::{BucketKey, Counter, ObjectKey, VersionKey};
 
 use crate::error::Result;
 use crate::state::namespace::cursor::before;

@@ -6,12 +6,12 @@
 mod entries;
 
 use ozone_model::ContentUsage;
+use ozone_om_schema::{BucketVersioning, Counter, FileId, InodeKey, NullVersionKey, VersionKey};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, ObjectVersion, OpenHolders};
 use ozone_proto::settings::Versioning;
 use ozone_proto::version::{self, VersionId};
-use ozone_tables::{BucketVersioning, Counter, FileId, InodeKey, NullVersionKey, VersionKey};
 
 pub use self::entries::{Entries, Entry};
 use super::kept_files::{self, Removal};

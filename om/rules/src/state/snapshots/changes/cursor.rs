@@ -1,7 +1,7 @@
 //! The position of a comparison between two pages. Clients store it, so the field numbers must not change.
 
+use ozone_om_schema::ChangeLogEntry;
 use ozone_proto::ids::ObjectId;
-use ozone_tables::ChangeLogEntry;
 use prost::Message;
 
 use crate::error::{OmError, Result, refuse};

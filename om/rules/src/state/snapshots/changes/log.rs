@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use ozone_om_schema::{ChangeLogEntry, ChangeLogKey};
 use ozone_proto::ids::BucketId;
-use ozone_tables::{ChangeLogEntry, ChangeLogKey};
 
 use crate::error::Result;
 use crate::store::rows::Rows;

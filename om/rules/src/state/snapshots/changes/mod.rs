@@ -4,10 +4,10 @@
 //! The entries of a renamed directory do not differ. A directory that only one tree has precedes its entries.
 
 mod cursor;
-pub mod history;
 mod log;
 mod pager;
 pub mod tree;
+pub mod versions;
 
 use ozone_proto::namespace::{DirRef, EntryChange};
 

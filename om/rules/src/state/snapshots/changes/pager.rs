@@ -7,9 +7,9 @@
 //! 3. A logged name: its log entry.
 //! 4. A directory whose times have changed with its entries: the first logged name in it.
 
+use ozone_om_schema::ChangeLogEntry;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{EntryChange, InodeRow};
-use ozone_tables::ChangeLogEntry;
 use prost::Message;
 
 use super::cursor::{self, Cursor, Place, Walk};

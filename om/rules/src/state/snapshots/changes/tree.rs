@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use ozone_om_schema::{FileId, LinkKey};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, InodeRef, InodeRow, TreeEntry};
-use ozone_tables::{FileId, LinkKey};
 use prost::Message;
 
 use super::cursor::{self, Place};

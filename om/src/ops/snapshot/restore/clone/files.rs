@@ -2,9 +2,9 @@
 //! and no invalidation, and the files of one command count their blocks together.
 
 use ozone_model::ContentUsage;
+use ozone_om_schema::FileId;
 use ozone_proto::namespace::{BucketRow, DirRef, InodeRow};
 use ozone_proto::restore::{InodeCopy, RestoreJob, RestoreStep};
-use ozone_tables::FileId;
 
 use super::super::attributes;
 use crate::error::Result;

@@ -1,8 +1,8 @@
 //! The end of a clone: its bucket appears, or goes with all that was copied.
 
+use ozone_om_schema::BucketKey;
 use ozone_proto::namespace::{BucketRow, OpenHolders};
 use ozone_proto::restore::{RestoreJob, RestoreState};
-use ozone_tables::BucketKey;
 
 use super::super::job;
 use crate::error::{Result, refuse};

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use ozone_model::ContentUsage;
+use ozone_om_schema::InodeKey;
 use ozone_proto::namespace::{InodeKind, InodeRow};
 use ozone_proto::restore::restore_change::Kind;
 use ozone_proto::restore::restore_step::Action;
 use ozone_proto::restore::{RestoreEntry, RestoreFrame, RestorePhase};
-use ozone_tables::InodeKey;
 
 use super::super::attributes;
 use super::{Planner, scope};

@@ -1,12 +1,12 @@
 //! New entries: copies that share the extents of the snapshot, and further names of hard-linked inodes.
 
 use ozone_model::BucketQuota;
+use ozone_om_schema::{Counter, FileId, RestoredLinkKey};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, InodeKind, InodeRef, InodeRow, Quota, SourcePage};
 use ozone_proto::restore::restore_change::Kind;
 use ozone_proto::restore::restore_step::Action;
 use ozone_proto::restore::{InodeCopy, RestoreEntry, StagedCopy};
-use ozone_tables::{Counter, FileId, RestoredLinkKey};
 
 use super::super::attributes;
 use super::{Planner, scope};

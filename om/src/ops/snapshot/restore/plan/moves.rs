@@ -3,11 +3,11 @@
 //!
 //! Moves only save work: the comparison copies whatever has not moved. Invariant: they change only entries that it visits.
 
+use ozone_om_schema::{ChildKey, FileId};
 use ozone_proto::ids::ObjectId;
 use ozone_proto::restore::RestoreEntry;
 use ozone_proto::restore::restore_change::Kind;
 use ozone_proto::restore::restore_step::Action;
-use ozone_tables::{ChildKey, FileId};
 
 use super::super::attributes;
 use super::{Planner, scope};

@@ -1,9 +1,9 @@
 //! The part of a bucket that a restore changes: a path with all below it, or one key of an object store.
 
 use bytes::Bytes;
+use ozone_om_schema::BucketKey;
 use ozone_proto::namespace::{DirRef, SnapshotRow};
 use ozone_proto::om::Status;
-use ozone_tables::BucketKey;
 
 use crate::error::{OmError, Result, refuse};
 use crate::state::namespace;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use ozone_blockio::extents::{end_of, parts};
 use ozone_common::ids::BlockId;
+use ozone_om_schema::FileId;
 use ozone_proto::hdds::{self, ContainerBlockId, Pipeline};
 use ozone_proto::namespace::{Extent, InodeRef};
 use ozone_proto::om::{KeyInfo, KeyLocation, KeyLocationList};
 use ozone_proto::virtual_block::FIRST_CONTAINER;
-use ozone_tables::FileId;
 
 use super::hosts::Hosts;
 use crate::error::Result;

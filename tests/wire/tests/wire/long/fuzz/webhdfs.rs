@@ -12,7 +12,7 @@ use rand::seq::IndexedRandom;
 use super::victim::{MARKER, Victim};
 use crate::secure::{self, TIMEOUT, UNPRIVILEGED_USER, User};
 
-const TABLE: &str = include_str!("../../../../../../httpfs/src/ops/mod.rs");
+const TABLE: &str = include_str!("../../../../../../services/httpfs/src/ops/mod.rs");
 /// Requests per operation and round.
 const REPEATS: usize = 8;
 const PATHS: &str = "/vol/own/a /vol/own/a /vol/own/b /vol/own/d /vol/own/d/c /vol/own /vol/own /vol/own/.snapshot \
