@@ -117,7 +117,7 @@ lint: setup
 	$(BUILD_ENV) cargo clippy --workspace --all-targets -- -D warnings
 
 docs: setup
-	UPDATE_DOCS=1 cargo test -p ozone-common --lib metric::
+	UPDATE_DOCS=1 cargo test -p ozone-telemetry --lib metric::
 	UPDATE_DOCS=1 cargo test -p ozone-recon --lib web::
 	UPDATE_DOCS=1 cargo test -p ozone --bin ozone help::references::
 

@@ -10,9 +10,9 @@ use ozone_client::wire::monitor::{
 };
 use ozone_client::wire::om::om_request::Body as Request;
 use ozone_client::wire::om::om_response::Body as Reply;
-use ozone_common::config::Config;
 use ozone_common::terminal::printable;
 use ozone_common::units::rounded_duration;
+use ozone_config::Config;
 use ozone_shell::Result;
 use serde_json::{Value, json};
 

@@ -8,8 +8,8 @@ use std::process::ExitCode;
 
 use anyhow::{Error, Result, anyhow, bail};
 use clap::{Args, Subcommand};
-use ozone_common::config::{Config, KEYS, ServiceNode, keys, om_nodes, scm_nodes};
 use ozone_common::report;
+use ozone_config::{Config, KEYS, ServiceNode, keys, om_nodes, scm_nodes};
 use serde_json::{Value, json};
 
 use crate::error::{FAILED, describe, is_closed_output};

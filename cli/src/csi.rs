@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use ozone_client::ClientConfig;
-use ozone_common::config::Config;
 use ozone_common::names::validate_volume_name;
+use ozone_config::Config;
 use ozone_csi::{CsiError, MountCommand, NodeOptions};
 use ozone_fs::MountOptions;
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::{ArgGroup, Args, Subcommand};
 use ozone_client::{Client, ClientConfig};
-use ozone_common::config::Config;
-use ozone_common::config::public::Endpoint;
 use ozone_common::units::parse_duration_with_unit;
+use ozone_config::Config;
+use ozone_config::public::Endpoint;
 use ozone_proto::sign_in::change_issuer_request::Change;
 use ozone_proto::sign_in::{
     ChangeIssuerRequest, ClaimCondition, Issuer, ListedIssuer, Published, Rule, RuleKind,

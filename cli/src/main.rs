@@ -40,11 +40,11 @@ use std::time::Duration;
 use anyhow::{Error, Result};
 use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use ozone_common::config::{Config, ConfigSources};
 use ozone_common::report;
 use ozone_common::supervisor::Supervisor;
-use ozone_common::telemetry::{LogFormat, LogOptions, init_logging};
+use ozone_config::{Config, ConfigSources};
 use ozone_shell::{DebugArgs, FreonArgs, FsArgs, RepairArgs, S3Args, ShArgs, TenantArgs};
+use ozone_telemetry::{LogFormat, LogOptions, init_logging};
 
 use crate::error::{FAILED, fail};
 use crate::host::credentials::Holder;

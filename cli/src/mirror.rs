@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::{Error, Result};
 use clap::Args;
-use ozone_common::config::{Config, ConfigSources};
+use ozone_config::{Config, ConfigSources};
 use ozone_mirror::{Bucket, MirrorCommand, Render};
 use serde_json::Value;
 

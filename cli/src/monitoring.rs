@@ -4,10 +4,10 @@ use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result, anyhow};
 use ozone_client::Client;
-use ozone_common::config::{Config, HostPort};
-use ozone_common::http::{Health, HttpServer, Monitoring, health_check};
 use ozone_common::net::TcpNet;
+use ozone_config::{Config, HostPort};
 use ozone_fs::MountedFs;
+use ozone_http::{Health, HttpServer, Monitoring, health_check};
 
 const S3_KEY: &str = "ozone.s3g.webadmin.http-address";
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use clap::Args;
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_security::subtree::{MountLimits, Subtree};
 
 #[derive(Args)]

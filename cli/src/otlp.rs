@@ -14,9 +14,9 @@ use opentelemetry_otlp::{
 };
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanExporter, SpanLinks};
-use ozone_common::config::{Config, ConfigError};
 use ozone_common::supervisor;
-use ozone_common::trace::{self, Cursor, Span};
+use ozone_config::{Config, ConfigError};
+use ozone_telemetry::trace::{self, Cursor, Span};
 use tokio::sync::Mutex;
 use uuid::Uuid;
 

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use ozone_common::disk::RealDisk;
 use ozone_datanode::storage_dirs::VolumeVersion;
+use ozone_disk::RealDisk;
 use ozone_scm::{Rebuild, ScmOptions};
 
 use crate::daemon::blocking;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use ozone_common::clock::{Clock, SystemClock};
-use ozone_common::config::Config;
-use ozone_common::disk::{RealDisk, keep_copy, kept_path, set_aside};
 use ozone_common::units::rounded_size;
-use ozone_common::version_file::VersionFile;
+use ozone_config::Config;
+use ozone_disk::version_file::VersionFile;
+use ozone_disk::{RealDisk, keep_copy, kept_path, set_aside};
 use ozone_om::store::storage_dirs::StorageDirs;
 use ozone_raft::{LogPosition, Survivor, replaced_copies};
 

@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use ozone_common::config::Config;
 use ozone_common::units::rounded_size;
+use ozone_config::Config;
 use ozone_proto::scm::ServiceState;
 use ozone_recon::cluster::{Domain, Observation, Service};
 use ozone_recon::doctor::Diagnosis;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use ozone_common::config::Config;
 use ozone_common::units::{parse_duration_with_unit, rounded_duration, rounded_size};
+use ozone_config::Config;
 use ozone_recon::cluster::{Freshness, Load, Meter, Observation, Rates, SourceRate, Task};
 use ozone_recon::doctor::Diagnosis;
 use serde_json::{Value, json};

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use ozone_client::{Client, ClientConfig};
-use ozone_common::config::Config;
 use ozone_common::units::rounded_duration;
+use ozone_config::Config;
 use ozone_proto::webhook::{DeliveryReport, Webhook, WebhookReport};
 use serde_json::{Value, json};
 

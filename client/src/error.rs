@@ -1,8 +1,8 @@
 //! Typed client errors, which each interface translates to an errno, an S3 error code or a message.
 
 use ozone_blockio::BlockError;
-use ozone_common::config::ConfigError;
 use ozone_common::names::NameError;
+use ozone_config::ConfigError;
 use ozone_model::native_acl::MISSING_RIGHT;
 use ozone_proto::hdds::datanode;
 use ozone_proto::om::Status;

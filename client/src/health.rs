@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::http::{Health, HealthCheck, health_check};
+use ozone_http::{Health, HealthCheck, health_check};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 

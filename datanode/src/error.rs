@@ -61,7 +61,7 @@ fn is_full(cause: &io::Error) -> bool {
 pub enum StartError {
     /// A setting is missing or invalid.
     #[error(transparent)]
-    Config(#[from] ozone_common::config::ConfigError),
+    Config(#[from] ozone_config::ConfigError),
     /// An address is invalid, or would expose an unprotected listener to the network.
     #[error("{0}")]
     Address(String),

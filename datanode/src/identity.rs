@@ -3,8 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use ozone_common::disk::{Disk, create_dir_durably, replace_file};
 use ozone_common::rng::Rng;
+use ozone_disk::{Disk, create_dir_durably, replace_file};
 use uuid::Uuid;
 
 use crate::error::StartError;
@@ -91,8 +91,8 @@ fn write(disk: &dyn Disk, dir: &Path, uuid: Uuid, serial: Option<&str>) -> Resul
 
 #[cfg(test)]
 mod tests {
-    use ozone_common::disk::RealDisk;
     use ozone_common::rng::OsRng;
+    use ozone_disk::RealDisk;
 
     use super::*;
 

@@ -12,7 +12,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use ozone_common::disk::{Disk, create_dir_durably, replace_file};
+use ozone_disk::{Disk, create_dir_durably, replace_file};
 
 use crate::error::StartError;
 
@@ -197,7 +197,7 @@ fn bad(path: &Path, reason: String) -> StartError {
 
 #[cfg(test)]
 mod tests {
-    use ozone_common::disk::RealDisk;
+    use ozone_disk::RealDisk;
 
     use super::*;
 

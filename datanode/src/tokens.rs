@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use ozone_common::clock::Clock;
 use ozone_common::ids::BlockId;
-use ozone_common::metric;
 use ozone_proto::hdds::Pipeline;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::namespace::Secret;
 use ozone_proto::virtual_block::VirtualBlock;
 use ozone_security::secret_keys::{KeyStore, SecretKey, SecretKeys};
 use ozone_security::token::{AccessMode, BlockTokenSecret, TokenVerifier};
+use ozone_telemetry::metric;
 use tokio::sync::watch;
 use uuid::Uuid;
 

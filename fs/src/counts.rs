@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ozone_client::model::grants::{MAX_RECOVERED_PATH_BYTES, MAX_RECOVERED_PATHS};
 use ozone_client::proto::{CallTimes, MountCounts, RecoveredFiles};
-use ozone_common::metric::{self, LATENCY_BOUNDS, MOUNT_CALLS, ProcessUsage};
+use ozone_telemetry::metric::{self, LATENCY_BOUNDS, MOUNT_CALLS, ProcessUsage};
 use parking_lot::Mutex;
 
 /// The doctor names recovered files until this long after the last one.

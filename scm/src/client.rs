@@ -4,8 +4,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::join_all;
-use ozone_common::config::scm_addresses;
 use ozone_common::waiting::Wait;
+use ozone_config::scm_addresses;
 use ozone_proto::scm::discovery_service_client::DiscoveryServiceClient;
 use ozone_proto::scm::scm_admin_service_client::ScmAdminServiceClient;
 use ozone_proto::scm::{

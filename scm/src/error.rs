@@ -1,7 +1,7 @@
 //! SCM's errors and their mapping to protocol status codes.
 
-use ozone_common::config::{ConfigError, UnsafeListener};
-use ozone_common::version_file::VersionError;
+use ozone_config::{ConfigError, UnsafeListener};
+use ozone_disk::version_file::VersionError;
 use ozone_proto::hdds::block::Status;
 use ozone_raft::RaftError;
 use ozone_security::credentials::CredentialError;
@@ -164,7 +164,7 @@ pub enum StartError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     #[error(transparent)]
-    Audit(#[from] ozone_common::audit::AuditError),
+    Audit(#[from] ozone_telemetry::audit::AuditError),
     /// The `VERSION` file is invalid or belongs to another cluster.
     #[error(transparent)]
     Version(#[from] VersionError),

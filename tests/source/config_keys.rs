@@ -5,14 +5,16 @@ use std::fs;
 use super::{product_sources, root};
 
 /// Files here declare keys without reading them.
-const TABLES: &str = "libs/common/src/config";
+const TABLES: &str = "libs/config/src";
 /// The only files under `TABLES` that read keys.
-const READERS: [&str; 2] = [
-    "libs/common/src/config/ha.rs",
-    "libs/common/src/config/public.rs",
+const READERS: [&str; 4] = [
+    "libs/config/src/ha.rs",
+    "libs/config/src/public.rs",
+    "libs/config/src/topology.rs",
+    "libs/config/src/trash.rs",
 ];
 /// Holds the table of all keys.
-const KEYS: &str = "libs/common/src/config/keys.rs";
+const KEYS: &str = "libs/config/src/keys.rs";
 
 struct Row<'a> {
     name: &'a str,

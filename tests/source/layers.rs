@@ -19,14 +19,27 @@ const FOUNDATIONS: &[&str] = &[
     "backup",
     "placement",
 ];
+/// The crates that know nothing of the protocol, lowest first. A crate that may use `common` may use all of them.
+const BASICS: &[&str] = &[
+    "common",
+    "config",
+    "disk",
+    "telemetry",
+    "admission",
+    "http",
+    "gateway",
+];
 /// These serve only the build, so every crate may name them.
 const BUILD: &[&str] = &["workspace-hack", "macros"];
 const ANYTHING: &[&str] = &["ozone", "tests-wire", "simulation"];
 
 /// Crates of this workspace that `name` may depend on; `None` when any.
 fn allowed(name: &str) -> Option<&'static [&'static str]> {
+    if let Some(rank) = BASICS.iter().position(|it| *it == name) {
+        return Some(&BASICS[..rank]);
+    }
     match name {
-        "workspace-hack" | "macros" | "allocator" | "cipher" | "common" | "s3-client" => Some(&[]),
+        "workspace-hack" | "macros" | "allocator" | "cipher" | "s3-client" => Some(&[]),
         "lease-model" => Some(&["model"]),
         "proto" => Some(&["cipher"]),
         "om-schema" => Some(&["proto", "common", "kv"]),
@@ -133,7 +146,9 @@ fn violations(crate_name: &str, uses: &[String], ours: &[String]) -> Vec<String>
     for used in uses.iter().filter(|used| !BUILD.contains(&short(used))) {
         if ours.iter().any(|name| name == short(used)) {
             let allowed = allowed(crate_name);
-            if allowed.is_some_and(|allowed| !allowed.contains(&short(used))) {
+            let is_basic = BASICS.contains(&short(used)) && !BASICS.contains(&crate_name);
+            let layer = if is_basic { "common" } else { short(used) };
+            if allowed.is_some_and(|allowed| !allowed.contains(&layer)) {
                 found.push(format!("{crate_name} may not depend on {}", short(used)));
             }
         } else if owners(used).is_some_and(|owners| !owners.contains(&crate_name)) {

@@ -1,4 +1,4 @@
-//! The code records exactly the metrics of the table in `common`.
+//! The code records exactly the metrics of the table in `libs/telemetry`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,13 +7,12 @@ use super::{product_sources, root};
 
 #[test]
 fn the_code_records_exactly_the_metrics_of_the_table() {
-    let table = fs::read_to_string(root().join("libs/common/src/metric/mod.rs")).unwrap();
-    // The unit tests of `common` record metrics of their own.
+    let table = fs::read_to_string(root().join("libs/telemetry/src/metric/mod.rs")).unwrap();
+    // The unit tests of that crate record metrics of their own.
     let sources = product_sources(&|path| {
-        !path.starts_with("libs/common/")
-            || path == "libs/common/src/audit.rs"
-            || path == "libs/common/src/metric/process.rs"
-            || path == "libs/common/src/admission/mod.rs"
+        !path.starts_with("libs/telemetry/")
+            || path == "libs/telemetry/src/audit.rs"
+            || path == "libs/telemetry/src/metric/process.rs"
     });
     // A `Page` takes the kind from the table.
     let named: BTreeSet<_> = sources

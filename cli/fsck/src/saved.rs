@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use ozone_common::checksum::crc32c;
-use ozone_common::disk::{Disk, RealDisk};
 use ozone_common::supervisor::spawn_blocking;
+use ozone_disk::{Disk, RealDisk};
 use ozone_proto::fsck::{Block, ExtentCursor};
 use prost::Message;
 use tempfile::NamedTempFile;

@@ -10,8 +10,8 @@ use ozone_client::proto::extent::Source;
 use ozone_client::proto::{BlockLocation, GetExtentsRequest, InodeRef};
 use ozone_client::wire::hdds::DatanodeDetailsProto;
 use ozone_client::wire::hdds::datanode::{ChunkInfo, GetBlockResponseProto};
-use ozone_common::config::Config;
-use ozone_common::request;
+use ozone_config::Config;
+use ozone_telemetry::request;
 use serde_json::{Value, json};
 
 use crate::error::Result;

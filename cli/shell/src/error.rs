@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use ozone_client::ClientError;
-use ozone_common::config::{AddressError, ConfigError};
+use ozone_config::{AddressError, ConfigError};
 
 /// Exit code for an invalid command line.
 const EXIT_USAGE: u8 = 2;

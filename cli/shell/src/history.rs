@@ -8,11 +8,11 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use ozone_client::journal::{Cursor, JournalReader, Selection, Start, kind_name, operation_name};
 use ozone_client::wire::journal::{JournalEntry, JournalKind, JournalOperation};
-use ozone_common::config::Config;
-use ozone_common::request;
 use ozone_common::terminal::printable;
 use ozone_common::units::parse_duration_with_unit;
 use ozone_common::waiting::Wait;
+use ozone_config::Config;
+use ozone_telemetry::request;
 use serde::Serialize;
 
 use crate::args::time::parse_time;

@@ -7,9 +7,9 @@ use clap::{Args, Subcommand, ValueEnum};
 use futures::future::LocalBoxFuture;
 use ozone_client::Objects;
 use ozone_client::objects::{KeyName, Page};
-use ozone_common::config::Config;
-use ozone_common::request;
 use ozone_common::waiting::Wait;
+use ozone_config::Config;
+use ozone_telemetry::request;
 
 use crate::args::address::Address;
 use crate::error::Result;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ozone_client::{Client, ClientConfig, ClientError};
 use ozone_common::caller::Caller;
-use ozone_common::config::Config;
+use ozone_config::Config;
 use tokio::sync::OnceCell;
 
 use crate::args::address::Address;

@@ -7,10 +7,10 @@ use jiff::Timestamp;
 use ozone_client::Objects;
 use ozone_client::objects::{DeletedFilter, DeletedListing, KeyName};
 use ozone_client::wire::undelete::{DeletedEntry, Progress, SkippedName};
-use ozone_common::config::Config;
-use ozone_common::request;
 use ozone_common::terminal::printable;
 use ozone_common::waiting::Wait;
+use ozone_config::Config;
+use ozone_telemetry::request;
 use serde::Serialize;
 
 use crate::args::address::Address;

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_model::Redundancy;
 use ozone_proto::hdds::{DatanodeDetailsProto, NodeOperationalState as State, Pipeline};
 use ozone_proto::scm::{DatanodeUsage, StatusResponse};

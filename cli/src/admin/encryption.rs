@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use ozone_client::Objects;
 use ozone_client::wire::encryption::manage_keys_request::Change;
 use ozone_client::wire::encryption::{KeyGrant, KeyStatus};
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_shell::json::Instant;
 use ozone_shell::{CliError, Result, print_stderr};
 use serde_json::json;

@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use ozone_client::{Client, ClientConfig};
-use ozone_common::config::Config;
 use ozone_common::report;
+use ozone_config::Config;
 use ozone_fsck::{FsckArgs, Report};
 
 use crate::admin::target::{self, DEADLINE};

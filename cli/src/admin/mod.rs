@@ -28,7 +28,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use ozone_common::config::Config;
+use ozone_config::Config;
 
 use self::target::{Admin, Target};
 use crate::error::fail;
@@ -179,5 +179,5 @@ pub(crate) async fn run(args: AdminArgs, config: Config) -> ExitCode {
 
 /// Runs a command under one request id. Its errors and exit codes are those of `ozone sh`.
 pub(crate) async fn as_request(command: impl Future<Output = ozone_shell::Result<()>>) -> ExitCode {
-    ozone_shell::exit(ozone_common::request::begin("admin", Box::pin(command)).await)
+    ozone_shell::exit(ozone_telemetry::request::begin("admin", Box::pin(command)).await)
 }

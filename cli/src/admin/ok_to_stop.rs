@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Args;
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_proto::scm::SurveyRequest;
 use ozone_recon::hosts::data_obstacles;
 use serde_json::json;

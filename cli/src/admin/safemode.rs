@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use ozone_common::config::{Config, scm_addresses, scm_nodes};
 use ozone_common::report;
 use ozone_common::waiting::Wait;
+use ozone_config::{Config, scm_addresses, scm_nodes};
 use ozone_proto::scm::GetSafeModeResponse;
 use ozone_scm::AdminError;
 use serde_json::{Value, json};

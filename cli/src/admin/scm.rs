@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use clap::{Args, Subcommand};
-use ozone_common::config::{Config, HostPort};
+use ozone_config::{Config, HostPort};
 use ozone_proto::scm::{ScmMember, ScmReplica, ScmTableChecksum};
 use ozone_scm::AdminClient;
 use serde_json::{Value, json};

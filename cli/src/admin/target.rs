@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Error, Result, anyhow};
 use clap::Args;
-use ozone_common::config::{Config, HostPort};
+use ozone_config::{Config, HostPort};
 use ozone_proto::scm::StatusResponse;
 use ozone_scm::{AdminClient, ScmOptions};
 use serde_json::{Value, json};

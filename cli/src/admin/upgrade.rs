@@ -2,8 +2,8 @@
 
 use anyhow::{Result, bail};
 use clap::Subcommand;
-use ozone_common::config::Config;
 use ozone_common::report;
+use ozone_config::Config;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::{om, scm};
 use ozone_recon::cluster::{Upgrade, UpgradeState};

@@ -15,8 +15,8 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use futures::future::join_all;
 use ozone_common::clock::{Clock, SystemClock};
-use ozone_common::config::ConfigSources;
 use ozone_common::report;
+use ozone_config::ConfigSources;
 
 use self::redaction::Redactor;
 use crate::daemon::blocking;

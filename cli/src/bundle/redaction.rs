@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Read;
 use std::ops::Range;
 
-use ozone_common::config::{Config, ConfigSources, keys};
+use ozone_config::{Config, ConfigSources, keys};
 
 pub(super) const REDACTED: &str = "<redacted>";
 

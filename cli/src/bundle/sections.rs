@@ -7,9 +7,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
-use ozone_common::config::{Config, ConfigSources, Source, keys};
-use ozone_common::http::fetch;
-use ozone_common::mount_table;
+use ozone_config::{Config, ConfigSources, Source, keys};
+use ozone_disk::mount_table;
+use ozone_http::fetch;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
 use tokio::process::Command;

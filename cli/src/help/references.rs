@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use clap::Command;
-use ozone_common::config::{KEYS, KeySpec, Kind};
+use ozone_config::{KEYS, KeySpec, Kind};
 
 const COMMANDS: &str = "\
 # Commands
@@ -34,7 +34,7 @@ A process reads its settings when it starts. Each of these sources overrides the
 A size has a unit, as in `256MB`. So has a duration, as in `30s`: a bare number counts milliseconds. Commas separate the items
 of a list, and directories. `<name>.<service>` and `<name>.<service>.<node>` override a setting that is *per node*.
 
-`make docs` generates this page from `libs/common/src/config/keys.rs`.
+`make docs` generates this page from `libs/config/src/keys.rs`.
 ";
 
 /// A setting belongs to the first section that lists a part of its name, or else to [`GENERAL`].

@@ -8,7 +8,7 @@ use std::process::{Child, Command};
 
 use anyhow::{Context, Result};
 use nix::unistd::{Gid, Uid, User, setgid, setgroups, setuid};
-use ozone_common::config::Config;
+use ozone_config::Config;
 use rustix::thread::{
     CapabilitySet, CapabilitySets, configure_capability_in_ambient_set, set_capabilities,
     set_keep_capabilities,

@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 use ozone_backup::Location;
-use ozone_common::config::scm_nodes;
 use ozone_common::rng::{OsRng, Rng};
+use ozone_config::scm_nodes;
 
 use super::account::Tier;
 use super::files;

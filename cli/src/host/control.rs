@@ -5,10 +5,10 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use ozone_common::config::{Config, HostPort};
-use ozone_common::http::fetch;
 use ozone_common::report;
 use ozone_common::waiting::Wait;
+use ozone_config::{Config, HostPort};
+use ozone_http::fetch;
 use serde_json::{Value, json};
 
 use super::service::Service;

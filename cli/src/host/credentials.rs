@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_rpc::channel::ClientIdentity;
 use ozone_scm::ScmOptions;
 use ozone_security::credentials::{Credentials, to_pem};

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use ozone_common::config::{Config, HostPort};
+use ozone_config::{Config, HostPort};
 use ozone_datanode::DatanodeServer;
 use ozone_proto::hdds::NodeOperationalState as State;
 use ozone_proto::scm::SetOperationalStateRequest;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::Result;
-use ozone_common::config::{Config, om_nodes};
+use ozone_config::{Config, om_nodes};
 
 use super::files;
 use super::service::Service;

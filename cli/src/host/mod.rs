@@ -31,7 +31,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Subcommand;
-use ozone_common::config::Config;
+use ozone_config::Config;
 
 pub(crate) use self::account::{Tier, become_service_user};
 pub(crate) use self::control::{Log, logs_and_monitors};

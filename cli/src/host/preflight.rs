@@ -12,10 +12,10 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, Result, ensure};
 use nix::sys::statvfs::statvfs;
 use nix::unistd::{AccessFlags, access};
-use ozone_common::config::HostPort;
-use ozone_common::mount_table::pool_of;
 use ozone_common::report;
 use ozone_common::units::{rounded_duration, rounded_size};
+use ozone_config::HostPort;
+use ozone_disk::mount_table::pool_of;
 
 use super::account::{Account, Tier};
 use super::service::{Service, port};

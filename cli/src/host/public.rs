@@ -7,11 +7,11 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use ozone_common::config::HostPort;
-use ozone_common::config::cluster::Values;
-use ozone_common::config::public::has_web_tls;
-use ozone_common::config::public::{Endpoint, includes};
-use ozone_common::http::TLS_KEY;
+use ozone_config::HostPort;
+use ozone_config::cluster::Values;
+use ozone_config::public::TLS_KEY;
+use ozone_config::public::has_web_tls;
+use ozone_config::public::{Endpoint, includes};
 use ozone_security::credentials::Credentials;
 use ozone_security::hosts::certified_hosts;
 use ozone_security::https::{PUBLIC_FILE, public_bundle};

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use anyhow::{Result, bail, ensure};
 use clap::Args;
 use ozone_backup::Location;
-use ozone_common::disk::RealDisk;
 use ozone_common::report;
-use ozone_common::version_file::VersionFile;
+use ozone_disk::RealDisk;
+use ozone_disk::version_file::VersionFile;
 
 use super::credentials::{self, PENDING};
 use super::files;

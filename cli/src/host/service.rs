@@ -4,7 +4,7 @@ use std::fmt;
 
 use anyhow::Result;
 use clap::ValueEnum;
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_security::join::JoinRole;
 
 use super::account::Tier;

@@ -9,11 +9,11 @@ use std::process::Command;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Args, ValueEnum};
 use ozone_common::clock::{Clock, SystemClock};
-use ozone_common::config::cluster::{self, HOST_FILE, Values};
-use ozone_common::config::{Config, ConfigError, ConfigSources, DiskDir, HostPort, Source};
-use ozone_common::disk::kept_path;
 use ozone_common::report;
-use ozone_common::topology::{RACK_KEY, parse_rack};
+use ozone_config::cluster::{self, HOST_FILE, Values};
+use ozone_config::topology::{RACK_KEY, parse_rack};
+use ozone_config::{Config, ConfigError, ConfigSources, DiskDir, HostPort, Source};
+use ozone_disk::kept_path;
 use ozone_security::settings::JOIN_FILE;
 
 use super::account::{Account, Tier};

@@ -12,8 +12,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ozone_common::rotating_file::RotatingFile;
 use ozone_common::supervisor::spawn_thread;
+use ozone_telemetry::rotating_file::RotatingFile;
 
 use super::account::{Tier, spawn_with_low_ports};
 use super::block_on;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use nix::unistd::Uid;
 use ozone_client::{Client, ClientConfig};
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_fs::reaper;
 use serde_json::json;
 use uuid::Uuid;

@@ -20,8 +20,8 @@ use clap::Parser;
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::unistd::{dup2_stderr, dup2_stdin, setsid};
 use ozone_common::report;
-use ozone_common::telemetry::LOG_LEVEL_ENV;
 use ozone_fs::{MountError, MountOptions, reaper};
+use ozone_telemetry::LOG_LEVEL_ENV;
 
 use crate::mount::split_source;
 use crate::program;

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
-use ozone_common::config::{Config, HostPort, om_nodes};
+use ozone_config::{Config, HostPort, om_nodes};
 use ozone_fs::MountedFs;
 use ozone_shell::MountOrigin;
 

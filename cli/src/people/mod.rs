@@ -8,7 +8,7 @@ pub(crate) mod user;
 
 use anyhow::Result;
 use ozone_client::{Client, ClientConfig};
-use ozone_common::config::Config;
+use ozone_config::Config;
 
 use crate::daemon::blocking;
 

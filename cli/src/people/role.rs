@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Result, ensure};
 use clap::Subcommand;
 use ozone_client::Objects;
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_proto::identity::Holder;
 use ozone_proto::identity::holder::Kind;
 use ozone_proto::om::SetUserRequest;

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use anyhow::Result;
 use ozone_client::ClientConfig;
-use ozone_common::config::Config;
-use ozone_common::config::public::{has_web_tls, web_listeners};
+use ozone_config::Config;
+use ozone_config::public::{has_web_tls, web_listeners};
 use ozone_scm::{CertificateFor, ScmOptions};
 use ozone_security::https::CERTIFICATE_FILE;
 use ozone_security::settings::{CLIENT_FILE, host_names, tls_enabled};

@@ -16,15 +16,15 @@ use std::time::Instant;
 use anyhow::{Error, Result, anyhow, bail};
 use clap::Args;
 use ozone_client::Client;
-use ozone_common::config::Config;
-use ozone_common::gateway::Server;
 use ozone_common::report;
-use ozone_common::telemetry::TelemetryError;
+use ozone_config::Config;
 use ozone_datanode::DatanodeServer;
 use ozone_fs::{MountError, MountOptions, MountedFs};
+use ozone_gateway::Server;
 use ozone_model::Redundancy;
 use ozone_recon::ReconServer;
 use ozone_shell::MountOrigin;
+use ozone_telemetry::TelemetryError;
 
 use self::plan::{Plan, plan, shared_config};
 pub(crate) use self::plan::{counts, hand_over};

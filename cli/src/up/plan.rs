@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, anyhow, bail};
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
-use ozone_common::config::Config;
-use ozone_common::disk::{RealDisk, replace_file};
+use ozone_config::Config;
+use ozone_disk::{RealDisk, replace_file};
 use ozone_model::Redundancy;
 
 use super::ports::{self, Counts, Ports};

@@ -7,9 +7,9 @@ use std::net::TcpListener;
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail};
-use ozone_common::config::{Config, listener_hint};
-use ozone_common::disk::{RealDisk, replace_file};
 use ozone_common::rng::{OsRng, Rng};
+use ozone_config::{Config, listener_hint};
+use ozone_disk::{RealDisk, replace_file};
 
 /// Ports by configuration key. A datanode's keys have the prefix `<index>/`.
 pub(super) type Ports = BTreeMap<String, u16>;

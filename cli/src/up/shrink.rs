@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use ozone_common::clock::{Clock, SystemClock};
-use ozone_common::disk::{RealDisk, set_aside};
+use ozone_disk::{RealDisk, set_aside};
 use ozone_raft::RaftError;
 
 use super::plan::Plan;

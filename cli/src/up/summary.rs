@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ozone_common::config::Config;
-use ozone_common::config::public::has_web_tls;
-use ozone_common::disk::{Disk, RealDisk};
+use ozone_config::Config;
+use ozone_config::public::has_web_tls;
+use ozone_disk::{Disk, RealDisk};
 use ozone_model::Redundancy;
 use ozone_om::request::disk_space::RESERVE;
 use ozone_security::settings::CLIENT_FILE;

@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
-use ozone_common::request::carry;
 use ozone_model::Redundancy;
 use ozone_proto::namespace::{DirRef, Extent};
+use ozone_telemetry::request::carry;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};

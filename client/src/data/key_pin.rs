@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use ozone_common::request::carry;
 use ozone_model::prefixes::download_id;
 use ozone_proto::namespace::{GetExtentsRequest, GetExtentsResponse, Inode};
+use ozone_telemetry::request::carry;
 use tokio::sync::oneshot;
 
 use crate::namespace::Namespace;

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_blockio::{ExcludeList, LocatedBlock};
-use ozone_common::request::carry;
 use ozone_model::{Redundancy, Scheme};
 use ozone_proto::namespace::{AllocateBlocksRequest, BlockLocation, BlockSource, DirRef};
+use ozone_telemetry::request::carry;
 use parking_lot::Mutex;
 use tokio::task::JoinError;
 use tokio::time::Instant;

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::request::carry;
 use ozone_common::supervisor;
 use ozone_proto::namespace::{DirRef, DiskSpace};
 use ozone_proto::om::Status;
+use ozone_telemetry::request::carry;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use ozone_common::request::carry;
 use ozone_model::Redundancy;
 use ozone_proto::namespace::ReleaseRequest;
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{CopyKeyPageRequest, CopyKeyRequest, CopyKeyResponse, KeyArgs, Status};
+use ozone_telemetry::request::carry;
 
 use super::s3::GENERATION_ABSENT;
 use super::{KeyName, Objects, call_until_resolved};

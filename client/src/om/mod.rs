@@ -16,7 +16,6 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use ozone_common::caller::Caller;
 use ozone_common::clock::Clock;
-use ozone_common::request::{current_context, current_service};
 use ozone_common::rng::Rng;
 use ozone_common::waiting::Wait;
 use ozone_proto::encryption::CallerKeys;
@@ -29,6 +28,7 @@ use ozone_rpc::failover::{Failover, FailoverError, FailoverPolicy};
 use ozone_rpc::server::is_busy;
 use ozone_rpc::trust::describe;
 use ozone_rpc::{CLUSTER_ID_HEADER, MEMBERS_HEADER, OM_PATH, unary};
+use ozone_telemetry::request::{current_context, current_service};
 use parking_lot::Mutex;
 use tonic::metadata::AsciiMetadataValue;
 

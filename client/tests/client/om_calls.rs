@@ -102,7 +102,7 @@ async fn a_busy_om_fails_an_s3_request_and_makes_a_command_wait_past_the_deadlin
     let client = Client::connect(config).await.unwrap();
     *om.status.lock() = Some(Status::Busy.into());
     let lookup = Box::pin(client.objects().bucket_properties("vol", "bucket"));
-    let error = ozone_common::request::begin("s3", lookup)
+    let error = ozone_telemetry::request::begin("s3", lookup)
         .await
         .unwrap_err();
     assert_eq!(error.om_status(), Some(Status::Busy), "{error}");

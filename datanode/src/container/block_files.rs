@@ -5,7 +5,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ozone_common::disk::{Disk, DiskFile, OpenMode};
+use ozone_disk::{Disk, DiskFile, OpenMode};
 use parking_lot::Mutex;
 
 /// The block files of one container. All methods are blocking.
@@ -137,7 +137,7 @@ mod tests {
     use std::sync::Barrier;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use ozone_common::disk::RealDisk;
+    use ozone_disk::RealDisk;
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 
-use ozone_common::disk::DiskFile;
+use ozone_disk::DiskFile;
 use ozone_proto::hdds::datanode::Result as Code;
 
 use super::open_block::WriteFailure;

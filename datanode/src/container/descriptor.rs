@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use std::io;
 use std::path::Path;
 
-use ozone_common::disk::{Disk, replace_file};
+use ozone_disk::{Disk, replace_file};
 use ozone_model::Redundancy;
 use sha2::{Digest, Sha256};
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::{Bytes, BytesMut};
-use ozone_common::disk::{DiskFile, OpenMode, create_dir_durably};
+use ozone_disk::{DiskFile, OpenMode, create_dir_durably};
 use ozone_proto::hdds::datanode::{Result as Code, Stripes};
 use ozone_proto::scm::{ImportBlock, ImportHeader};
 

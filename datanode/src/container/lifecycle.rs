@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-use ozone_common::disk::create_dir_durably;
+use ozone_disk::create_dir_durably;
 use ozone_model::DiskClass;
 use ozone_proto::hdds::datanode::Result as Code;
 use parking_lot::Mutex;

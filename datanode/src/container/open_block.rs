@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ozone_common::disk::{DiskFile, UNCACHED_WRITE_OFFSET};
+use ozone_disk::{DiskFile, UNCACHED_WRITE_OFFSET};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::ContainerLayout;
@@ -253,7 +253,7 @@ impl OpenBlock {
 
 #[cfg(test)]
 mod tests {
-    use ozone_common::disk::{Disk, FaultyDisk, OpenMode, RealDisk};
+    use ozone_disk::{Disk, FaultyDisk, OpenMode, RealDisk};
 
     use super::*;
     use crate::chunk::tests::chunk_of;

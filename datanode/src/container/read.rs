@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ozone_common::disk::DiskFile;
+use ozone_disk::DiskFile;
 use ozone_proto::hdds::datanode::{ChecksumData, Result as Code};
 
 use super::Container;

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-use ozone_common::disk::DiskFile;
+use ozone_disk::DiskFile;
 use parking_lot::Mutex;
 
 use super::ContainerLayout;

@@ -6,7 +6,7 @@
 use std::io;
 use std::ops::Range;
 
-use ozone_common::disk::DiskFile;
+use ozone_disk::DiskFile;
 
 use super::Container;
 use crate::chunk::{Chunk, dead_ranges};

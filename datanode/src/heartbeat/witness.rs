@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::checksum::crc32c;
-use ozone_common::disk::{Disk, replace_file};
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_disk::{Disk, replace_file};
 use ozone_macros::boxed_async;
 use ozone_proto::scm::ScmPosition;
 use parking_lot::Mutex;

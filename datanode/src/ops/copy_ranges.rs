@@ -6,12 +6,12 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ozone_blockio::{MAX_COPY_BYTES, MAX_COPY_RANGES, MAX_COPY_SOURCES, write_block_with_window};
-use ozone_common::metric;
 use ozone_proto::encryption::{Framing, Suite};
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{
     CopyRange, CopyRangesRequest, CopyRangesResponse, CopySource, Reencryption,
 };
+use ozone_telemetry::metric;
 
 use super::Call;
 use crate::chunk::MIN_WINDOW;

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use dashmap::DashMap;
-use ozone_common::admission::{Admission, Busy, Limits, Permit};
+use ozone_admission::{Admission, Busy, Limits, Permit};
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_rpc::server::StreamMemory;
 

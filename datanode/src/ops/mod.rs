@@ -31,11 +31,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ozone_admission::Permit;
 use ozone_blockio::Datanodes;
-use ozone_common::admission::Permit;
 use ozone_common::clock::Clock;
-use ozone_common::metric;
-use ozone_common::request::proceed;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body as Request;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{
@@ -45,6 +43,8 @@ use ozone_proto::hdds::datanode::{
 use ozone_proto::monitor::LoadOrigin;
 use ozone_rpc::channel::Channels;
 use ozone_rpc::load::Work;
+use ozone_telemetry::metric;
+use ozone_telemetry::request::proceed;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ozone_common::checksum::Checksums;
-use ozone_common::metric;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{
     ChecksumData, ChecksumType, ReadBlockRequestProto, ReadBlockResponseProto, Result as Code,
 };
 use ozone_rpc::load::Work;
+use ozone_telemetry::metric;
 
 use super::Call;
 use super::responses::disconnected;

@@ -1,10 +1,10 @@
 //! ReadChunk: returns a byte range in a single response.
 
 use bytes::Bytes;
-use ozone_common::metric;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{DatanodeBlockId, ReadChunkRequestProto, ReadChunkResponseProto};
 use ozone_rpc::load::Work;
+use ozone_telemetry::metric;
 
 use super::Call;
 use super::hadoop::read;

@@ -6,7 +6,6 @@ use std::ops::Range;
 use bytes::Bytes;
 use ozone_blockio::BlockError;
 use ozone_common::checksum::crc32c;
-use ozone_common::metric;
 use ozone_proto::hdds::Pipeline;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{
@@ -14,6 +13,7 @@ use ozone_proto::hdds::datanode::{
 };
 use ozone_proto::ranges::from_bounds;
 use ozone_rpc::load::Work;
+use ozone_telemetry::metric;
 
 use super::Call;
 use crate::error::{OpError, OpResult};

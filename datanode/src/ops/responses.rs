@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ozone_common::admission::Permit;
+use ozone_admission::Permit;
 use ozone_proto::hdds::datanode::{ContainerCommandResponseProto, Result as Code};
 use ozone_rpc::messages::Encoded;
 use ozone_rpc::server::AdmittedStream;

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ozone_common::metric;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Response;
 use ozone_proto::hdds::datanode::{
@@ -23,6 +22,7 @@ use ozone_proto::hdds::datanode::{
     WriteChunkResponseProto,
 };
 use ozone_rpc::load::Work;
+use ozone_telemetry::metric;
 
 use super::{Call, count_failure, put_block, record_duration};
 use crate::chunk::Chunk;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ozone_common::config::{Config, ConfigError};
+use ozone_config::{Config, ConfigError};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct BalanceSettings {

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::clock::{Clock, SystemClock};
-use ozone_common::config::{Config, HostPort, check_listener, scm_addresses};
-use ozone_common::disk::{Disk, RealDisk};
 use ozone_common::net::{Net, TcpNet};
 use ozone_common::rng::{OsRng, Rng};
-use ozone_common::topology::{machine, reader_rack, stated_rack};
+use ozone_config::topology::{machine, reader_rack, stated_rack};
+use ozone_config::{Config, HostPort, check_listener, scm_addresses};
+use ozone_disk::{Disk, RealDisk};
 use ozone_security::networks::Networks;
 use ozone_security::settings::{SecuritySettings, local_hostname};
 

@@ -1,7 +1,7 @@
 //! The space of a data disk that clients cannot use. Compaction may borrow half of it, because it writes before it
 //! frees. The other half keeps deletions, the database and the logs working.
 
-use ozone_common::config::{Config, ConfigError};
+use ozone_config::{Config, ConfigError};
 
 const KEY: &str = "hdds.datanode.volume.min.free.space";
 

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use dashmap::DashMap;
 use ozone_common::clock::Clock;
-use ozone_common::disk::Disk;
+use ozone_disk::Disk;
 use ozone_proto::hdds;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::monitor::Timing;

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
-use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_macros::boxed_async;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::ranges::from_sorted_bounds;
 use ozone_proto::scm::ListCommitsRequest;
+use ozone_telemetry::metric;
 use tokio_util::sync::CancellationToken;
 
 use crate::chunk::Chunk;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ozone_common::http::{Health, HttpServer, Monitoring, health_check};
+use ozone_http::{Health, HttpServer, Monitoring, health_check};
 use tokio::sync::watch;
 
 use crate::error::StartError;

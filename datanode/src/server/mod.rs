@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use ozone_common::http::HttpServer;
-use ozone_common::topology::DEFAULT_RACK;
 use ozone_common::worker::Workers;
+use ozone_config::topology::DEFAULT_RACK;
+use ozone_http::HttpServer;
 use ozone_kv::BlockCache;
 use ozone_proto::address::HTTP_PORT;
 use ozone_proto::hdds::{DatanodeDetailsProto, Port};

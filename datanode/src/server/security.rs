@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ozone_common::config::HostPort;
+use ozone_config::HostPort;
 use ozone_security::enrol::{EnrolError, Enrolment, RenewalWorker};
 use ozone_security::identity::Role;
 use ozone_security::settings::host_names;

@@ -8,7 +8,7 @@ use std::future::{Ready, ready};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use ozone_common::admission::{Permit, counted};
+use ozone_admission::{Permit, counted};
 use ozone_proto::hdds::datanode::ContainerCommandRequestProto;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body as Request;
 use ozone_proto::hdds::datanode::xceiver_client_protocol_service_server::SERVICE_NAME;

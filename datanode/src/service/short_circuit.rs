@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
-use ozone_common::disk::DiskFile;
+use ozone_disk::DiskFile;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::local::{LocalReply, LocalRequest, local_request::Body};
 use ozone_rpc::local::{LocalListener, LocalStream};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use ozone_common::metric;
 use ozone_kv::blocking;
+use ozone_telemetry::metric;
 
 use super::Storage;
 use crate::chunk::Chunk;

@@ -2,9 +2,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ozone_common::metric;
 use ozone_proto::monitor::DatanodeReport;
 use ozone_rpc::load::{LoadCounter, Source, Work};
+use ozone_telemetry::metric;
 
 use crate::volume::Volume;
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use metrics::{Counter, Histogram};
-use ozone_common::{metric, telemetry};
+use ozone_telemetry::metric;
 
 #[derive(Debug)]
 pub(crate) struct DiskMetrics {
@@ -17,7 +17,7 @@ impl DiskMetrics {
     /// The directories of a datanode change only with a restart, so no series outlives its disk.
     pub(super) fn new(dir: &Path) -> Self {
         // A series that precedes the recorder would count nothing. The HTTP server reports a failure.
-        let _ = telemetry::metrics_handle();
+        let _ = ozone_telemetry::metrics_handle();
         let disk = || dir.display().to_string();
         Self {
             read: metrics::counter!(metric::DATANODE_DISK_READ_BYTES, "disk" => disk()),

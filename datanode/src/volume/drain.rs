@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use ozone_common::disk::replace_file;
+use ozone_disk::replace_file;
 use ozone_proto::scm::DiskDrain;
 
 use super::Volume;

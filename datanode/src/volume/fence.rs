@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ozone_common::disk::{DirEntry, Disk, DiskFile, DiskSpace, FileInfo, OpenMode};
+use ozone_disk::{DirEntry, Disk, DiskFile, DiskSpace, FileInfo, OpenMode};
 
 use super::stall::Watchdog;
 

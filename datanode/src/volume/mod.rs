@@ -16,13 +16,13 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ozone_common::disk::{Disk, OpenMode, create_dir_durably};
-use ozone_common::metric;
-use ozone_common::mount_table::pool_of;
+use ozone_disk::mount_table::pool_of;
+use ozone_disk::{Disk, OpenMode, create_dir_durably};
 use ozone_kv::BlockCache;
 use ozone_model::DiskClass;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::StorageReport;
+use ozone_telemetry::metric;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -444,7 +444,7 @@ struct VolumeSettings {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use ozone_common::disk::{FaultyDisk, RealDisk};
+    use ozone_disk::{FaultyDisk, RealDisk};
 
     use super::*;
 

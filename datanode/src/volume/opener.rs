@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-use ozone_common::disk::Disk;
 use ozone_common::rng::Rng;
+use ozone_disk::Disk;
 use ozone_kv::BlockCache;
 use parking_lot::Mutex;
 

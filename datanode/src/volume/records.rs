@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use ozone_common::disk::{Disk, create_dir_durably, replace_file};
+use ozone_disk::{Disk, create_dir_durably, replace_file};
 use serde_json::{Value, json};
 
 use crate::error::StartError;

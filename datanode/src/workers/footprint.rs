@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
-use ozone_common::disk::Disk;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_disk::Disk;
 use ozone_macros::boxed_async;
 use tokio_util::sync::CancellationToken;
 

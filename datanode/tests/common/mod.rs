@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::config::Config;
-use ozone_common::disk::{Disk, FaultyDisk};
+use ozone_config::Config;
 use ozone_datanode::{DatanodeOptions, DatanodeServer, StartError};
+use ozone_disk::{Disk, FaultyDisk};
 
 pub use client::Client;
 pub use scm::FakeScm;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_blockio::{BlockError, Streams};
-use ozone_common::disk::{FaultyDisk, PowerCut, RealDisk};
 use ozone_common::net::TcpNet;
 use ozone_datanode::{DatanodeOptions, DatanodeServer};
+use ozone_disk::{FaultyDisk, PowerCut, RealDisk};
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::command::Body;
 use ozone_proto::scm::{CloseContainer, ClosePipeline, ReplicaState};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ozone_common::disk::{Disk, RealDisk};
 use ozone_datanode::DatanodeServer;
+use ozone_disk::{Disk, RealDisk};
 use tempfile::TempDir;
 
 use crate::common::{Client, FakeScm, start_on};

@@ -5,8 +5,8 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::Arc;
 
 use ozone_blockio::{BlockConfig, BlockError, Datanodes, copy_ranges};
-use ozone_common::disk::{FaultyDisk, RealDisk};
 use ozone_common::net::TcpNet;
+use ozone_disk::{FaultyDisk, RealDisk};
 use ozone_model::{Redundancy, Scheme};
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::hdds::{BlockRanges, ContainerBlockId, Pipeline, PipelineId, ReplicationType};

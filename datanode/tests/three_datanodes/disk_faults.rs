@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use ozone_common::disk::{Disk, FaultyDisk, RealDisk};
 use ozone_datanode::{DatanodeOptions, DatanodeServer};
+use ozone_disk::{Disk, FaultyDisk, RealDisk};
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::scm::command::Body;
 use ozone_proto::scm::{ClosePipeline, ReplicaState};

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use ozone_common::disk::{FaultyDisk, PowerCut, RealDisk};
+use ozone_disk::{FaultyDisk, PowerCut, RealDisk};
 use ozone_proto::hdds::datanode::container_command_request_proto::Body as Request;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply;
 use ozone_proto::hdds::datanode::{ChunkCommit, Result as Code, WriteChunkResponseProto};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use ozone_blockio::erasure::Codec;
 use ozone_common::checksum::crc32c;
-use ozone_common::disk::{FaultyDisk, PowerCut, RealDisk};
 use ozone_datanode::DatanodeServer;
+use ozone_disk::{FaultyDisk, PowerCut, RealDisk};
 use ozone_model::Scheme;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body as Request;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply;

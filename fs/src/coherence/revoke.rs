@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ozone_common::clock::Clock;
-use ozone_common::metric;
 use ozone_macros::boxed_async;
+use ozone_telemetry::metric;
 
 use crate::cache::inode::Inode;
 use crate::cache::inode::table::InodeTable;

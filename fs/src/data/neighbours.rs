@@ -10,7 +10,7 @@ use futures::stream::FuturesUnordered;
 use ozone_client::FileReader;
 use ozone_client::data::Data;
 use ozone_client::timesheet::Timesheet;
-use ozone_common::metric;
+use ozone_telemetry::metric;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use nix::errno::Errno;
 use ozone_common::clock::Clock;
-use ozone_common::request::carry;
 use ozone_macros::boxed_async;
+use ozone_telemetry::request::carry;
 
 use crate::cache::dirty_files::{Admission, DirtyFiles};
 use crate::cache::handles::{FileHandle, HandleTable};

@@ -8,8 +8,8 @@ use nix::errno::Errno;
 use ozone_client::{ClientError, FileWriter};
 use ozone_common::backoff::Backoff;
 use ozone_common::clock::Clock;
-use ozone_common::metric;
 use ozone_macros::boxed_async;
+use ozone_telemetry::metric;
 
 use crate::cache::dirty_files::DirtyFiles;
 use crate::cache::handles::FileHandle;

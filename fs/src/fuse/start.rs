@@ -16,7 +16,8 @@ use futures::future::{BoxFuture, FutureExt};
 use metrics::Histogram;
 use ozone_client::timesheet::Measurement;
 use ozone_common::supervisor::{Supervisor, panic_message};
-use ozone_common::{metric, request};
+use ozone_telemetry::metric;
+use ozone_telemetry::request;
 use tokio::runtime::Handle;
 
 use crate::cache::alias::inode_of;

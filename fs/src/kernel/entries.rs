@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dashmap::DashMap;
 use ozone_common::clock::Clock;
-use ozone_common::metric;
 use ozone_macros::boxed_async;
+use ozone_telemetry::metric;
 use tokio::runtime::Handle;
 
 use crate::cache::alias::Entry;

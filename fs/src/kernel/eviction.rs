@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
-use ozone_common::metric;
 use ozone_common::supervisor;
 use ozone_macros::boxed_async;
+use ozone_telemetry::metric;
 use tokio::sync::watch;
 
 use crate::cache::inode::table::InodeTable;

@@ -18,8 +18,8 @@ use bytes::Bytes;
 use dashmap::DashMap;
 use futures::FutureExt;
 use ozone_common::clock::Clock;
-use ozone_common::metric;
 use ozone_macros::boxed_async;
+use ozone_telemetry::metric;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 

@@ -9,7 +9,7 @@ use nix::errno::Errno;
 use nix::libc;
 use nix::mount::MntFlags;
 use nix::sys::statvfs::statvfs;
-use ozone_common::mount_table::mounted_at;
+use ozone_disk::mount_table::mounted_at;
 
 use crate::mount::MountError;
 use crate::mount::unmount::unmount;

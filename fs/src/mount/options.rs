@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use nix::unistd::Uid;
 use ozone_client::ClientConfig;
-use ozone_common::config::HostPort;
 use ozone_common::machine::Machine;
 use ozone_common::units::parse_size;
+use ozone_config::HostPort;
 
 use crate::disk_cache;
 use crate::mount::MountError;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use nix::mount::MsFlags;
 use nix::sys::statvfs::{FsFlags, statvfs};
-use ozone_common::mount_table::mounted_at;
+use ozone_disk::mount_table::mounted_at;
 
 use crate::fuse::handover::{RELOAD_XATTR, RESTRICTIONS_XATTR};
 use crate::mount::MountError;

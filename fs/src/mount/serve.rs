@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use fuser::{BackgroundSession, Config, MountOption, Session, SessionACL};
 use ozone_client::Client;
-use ozone_common::mount_table::mounted_at;
 use ozone_common::supervisor;
+use ozone_disk::mount_table::mounted_at;
 use ozone_macros::boxed_async;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;

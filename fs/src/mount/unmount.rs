@@ -4,7 +4,7 @@ use std::path::Path;
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
-use ozone_common::mount_table::{mounted_at, stacked_at};
+use ozone_disk::mount_table::{mounted_at, stacked_at};
 
 use crate::mount::MountError;
 

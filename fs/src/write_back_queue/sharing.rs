@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use ozone_common::admission::SHARED_PERIOD;
+use ozone_admission::SHARED_PERIOD;
 
 #[derive(Default)]
 pub(super) struct Sharing {

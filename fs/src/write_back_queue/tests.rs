@@ -2,7 +2,7 @@ use std::task::Poll;
 
 use futures::{FutureExt, poll};
 use nix::errno::Errno;
-use ozone_common::admission::SHARED_PERIOD;
+use ozone_admission::SHARED_PERIOD;
 use ozone_common::clock::ManualClock;
 use tokio::sync::oneshot;
 

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ozone_common::disk::{Disk, create_dir_durably, replace_file};
 use ozone_common::supervisor;
+use ozone_disk::{Disk, create_dir_durably, replace_file};
 
 use crate::error::{Result, at};
 

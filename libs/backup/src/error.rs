@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use ozone_common::config::ConfigError;
+use ozone_config::ConfigError;
 
 pub type Result<T, E = BackupError> = std::result::Result<T, E>;
 

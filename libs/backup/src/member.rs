@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use ozone_common::clock::Clock;
-use ozone_common::config::Config;
 use ozone_common::supervisor;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_config::Config;
 use ozone_macros::boxed_async;
 use ozone_proto::backup::{BackupInfo, BackupReport, Coverage, Losses, Reason};
 use ozone_raft::{Checkpoint, DISK_RESERVE, Group, RaftError};

@@ -6,8 +6,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ozone_common::config::Config;
-use ozone_common::mount_table::pool_of;
+use ozone_config::Config;
+use ozone_disk::mount_table::pool_of;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 

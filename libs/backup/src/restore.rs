@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use ozone_common::disk::{Disk, RealDisk, set_aside};
-use ozone_common::version_file::{FILE_NAME, VersionError, VersionFile};
+use ozone_disk::version_file::{FILE_NAME, VersionError, VersionFile};
+use ozone_disk::{Disk, RealDisk, set_aside};
 
 use crate::error::{BackupError, Result, at};
 use crate::series::{Backup, Series};

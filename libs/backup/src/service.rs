@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use ozone_common::audit::Pending;
 use ozone_macros::boxed_async;
 use ozone_proto::backup::backup_service_server::{BackupService, BackupServiceServer};
 use ozone_proto::backup::{
     BackupInfo, BackupList, Coverage, CreateRequest, GetCoverageRequest, ListRequest, VerifyRequest,
 };
+use ozone_telemetry::audit::Pending;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 

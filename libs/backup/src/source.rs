@@ -5,8 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use ozone_common::disk::{Disk, RealDisk, TMP_SUFFIX};
-use ozone_common::version_file::FILE_NAME;
+use ozone_disk::version_file::FILE_NAME;
+use ozone_disk::{Disk, RealDisk, TMP_SUFFIX};
 use ozone_raft::{Checkpoint, ListedFile};
 use ring::digest::{Context, SHA256};
 

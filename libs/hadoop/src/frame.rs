@@ -1,7 +1,7 @@
 //! The content of frames. A frame is a 32-bit big-endian length, then messages that each have a varint length.
 
 use bytes::Bytes;
-use ozone_common::metric;
+use ozone_telemetry::metric;
 use prost::Message;
 use prost::encoding::encode_varint;
 

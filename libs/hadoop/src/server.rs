@@ -8,11 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use ozone_common::admission::{self, Admission};
-use ozone_common::audit::shortened;
+use ozone_admission::Admission;
 use ozone_common::net::BoxStream;
 use ozone_macros::boxed_async;
 use ozone_rpc::server::Protocol;
+use ozone_telemetry::audit::shortened;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -115,7 +115,7 @@ impl<S: Service> Server<S> {
             connections: Connections::default(),
             calls: Admission::new(
                 "hadoop_calls",
-                admission::Limits {
+                ozone_admission::Limits {
                     capacity: limits.calls,
                     queue: limits.connections,
                     wait: limits.transfer,

@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use ozone_common::disk::Disk;
+use ozone_disk::Disk;
 
 use crate::error::KvError;
 
@@ -93,7 +93,7 @@ mod tests {
     use std::fs;
     use std::sync::Arc;
 
-    use ozone_common::disk::{FaultyDisk, PowerCut, RealDisk};
+    use ozone_disk::{FaultyDisk, PowerCut, RealDisk};
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use ozone_common::topology::DEFAULT_RACK;
+use ozone_config::topology::DEFAULT_RACK;
 use ozone_proto::hdds::DatanodeDetailsProto;
 
 /// A kind of failure domain. Each lies within one of the level before it.
@@ -35,7 +35,7 @@ pub struct Location {
 }
 
 impl Location {
-    /// The levels of `rack` before its last are the zone. `machine` is from [`ozone_common::topology::machine`]. If it is
+    /// The levels of `rack` before its last are the zone. `machine` is from [`ozone_config::topology::machine`]. If it is
     /// empty, `host` stands for it.
     pub fn new(rack: &str, machine: &str, host: &str) -> Self {
         let rack = if rack.is_empty() { DEFAULT_RACK } else { rack };

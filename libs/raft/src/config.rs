@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::config::{Config, ConfigError};
-use ozone_common::disk::{Disk, RealDisk};
+use ozone_config::{Config, ConfigError};
+use ozone_disk::{Disk, RealDisk};
 use uuid::Uuid;
 
 use crate::connect::{Connect, PlainConnect};

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use ozone_common::config::HostPort;
+use ozone_config::HostPort;
 use tokio::sync::watch;
 
 static CURRENT: LazyLock<watch::Sender<Scms>> = LazyLock::new(watch::Sender::default);

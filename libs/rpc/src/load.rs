@@ -5,10 +5,10 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use ozone_common::audit::shortened;
 use ozone_proto::monitor::load_row::Source as Named;
 use ozone_proto::monitor::{LoadReport, LoadRow};
 use ozone_proto::namespace::DirRef;
+use ozone_telemetry::audit::shortened;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::admission::{Admission, Permit};
+use ozone_admission::{Admission, Permit};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use ozone_common::admission::Admission;
-use ozone_common::config::{UnsafeListener, check_listener, listener_hint};
+use ozone_admission::Admission;
 use ozone_common::net::{BoxStream, Net, NetListener};
 use ozone_common::supervisor;
+use ozone_config::{UnsafeListener, check_listener, listener_hint};
 use rustls::pki_types::CertificateDer;
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;

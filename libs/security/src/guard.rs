@@ -6,8 +6,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use ozone_common::metric;
 use ozone_rpc::server::PeerInfo;
+use ozone_telemetry::metric;
 use parking_lot::RwLock;
 use tonic::service::Interceptor;
 use tonic::{Request, Status};

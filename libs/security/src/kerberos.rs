@@ -10,7 +10,7 @@ use libgssapi::context::{ClientCtx, CtxFlags, SecurityContext, ServerCtx};
 use libgssapi::credential::{Cred, CredUsage};
 use libgssapi::name::Name;
 use libgssapi::oid::{GSS_MECH_KRB5, GSS_NT_KRB5_PRINCIPAL};
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_proto::scm::{LoginRequest, LoginResponse};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;

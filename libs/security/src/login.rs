@@ -4,11 +4,11 @@ use std::sync::{Arc, Weak, mpsc};
 use std::time::Duration;
 
 use ozone_common::clock::{Clock, SystemClock};
-use ozone_common::config::{Config, ConfigError, HostPort, scm_addresses};
 use ozone_common::net::TcpNet;
 use ozone_common::rng::OsRng;
 use ozone_common::supervisor;
 use ozone_common::waiting::Wait;
+use ozone_config::{Config, ConfigError, HostPort, scm_addresses};
 use ozone_proto::scm::LoginRequest;
 use ozone_proto::scm::scm_login_service_client::ScmLoginServiceClient;
 use ozone_rpc::channel::{Channels, ClientIdentity};

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use ozone_common::config::{Config, ConfigError};
+use ozone_config::{Config, ConfigError};
 
 /// Configuration key of the networks whose Hadoop clients may claim a user name without proof.
 pub const SIMPLE_NETWORKS: &str = "ozone.security.simple.networks";

@@ -3,8 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 
 use http::HeaderMap;
-use ozone_common::config::public::has_web_tls;
-use ozone_common::config::{Config, ConfigError};
+use ozone_config::public::has_web_tls;
+use ozone_config::{Config, ConfigError};
 
 use crate::networks::Networks;
 

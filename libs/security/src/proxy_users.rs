@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::net::{IpAddr, ToSocketAddrs};
 
 use ipnet::IpNet;
-use ozone_common::config::{Config, ConfigError};
+use ozone_config::{Config, ConfigError};
 
 use crate::networks::{self, Networks};
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ozone_common::clock::{Clock, SystemClock};
-use ozone_common::config::{Config, ConfigError, HostPort, scm_addresses};
+use ozone_config::{Config, ConfigError, HostPort, scm_addresses};
 use ozone_rpc::channel::ClientIdentity;
 
 use crate::client_file;

@@ -43,7 +43,7 @@ pub enum OmError {
     },
     /// Admission has turned the request away before it had an effect.
     #[error(transparent)]
-    Busy(#[from] ozone_common::admission::Busy),
+    Busy(#[from] ozone_admission::Busy),
     /// The user database of an OM's host has failed.
     #[error("{0}")]
     UserDatabase(String),

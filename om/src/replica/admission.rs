@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::admission::{Admission, Busy, Limits, Permit, Sharing};
+use ozone_admission::{Admission, Busy, Limits, Permit, Sharing};
 use ozone_rpc::server::Charge;
 
 /// The memory of running requests. Those that unblock other clients have as much again.

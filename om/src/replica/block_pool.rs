@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ozone_common::clock::Clock;
-use ozone_common::config::{Config, ConfigError};
 use ozone_common::ids::BlockId;
+use ozone_config::{Config, ConfigError};
 use ozone_model::StoragePolicy;
 use ozone_proto::address::CLIENT_PORT;
 use ozone_proto::hdds::{

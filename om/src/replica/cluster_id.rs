@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::version_file::{FILE_NAME, VersionFile};
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_disk::version_file::{FILE_NAME, VersionFile};
 use ozone_macros::boxed_async;
 use ozone_proto::hdds::block::GetScmInfoResponseProto;
 use parking_lot::Mutex;
@@ -141,7 +141,7 @@ impl Worker for ClusterWatch {
 
 #[cfg(test)]
 mod tests {
-    use ozone_common::version_file::NodeType;
+    use ozone_disk::version_file::NodeType;
 
     use super::*;
 

@@ -19,8 +19,8 @@ pub(crate) mod virtual_blocks;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ozone_admission::Permit;
 use ozone_blockio::Datanodes;
-use ozone_common::admission::Permit;
 use ozone_common::cache::Cache;
 use ozone_common::clock::Clock;
 use ozone_common::ids::BlockId;

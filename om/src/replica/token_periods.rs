@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ozone_common::config::{Config, ConfigError};
+use ozone_config::{Config, ConfigError};
 
 use crate::error::Result;
 

@@ -4,11 +4,11 @@ use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use ozone_common::audit::shortened;
 use ozone_proto::latency;
 use ozone_proto::monitor::{InterfaceCount, SlowRequest};
 use ozone_proto::om::{OmRequest, Status};
 use ozone_rpc::load::{LoadCounter, Source, Work};
+use ozone_telemetry::audit::shortened;
 use parking_lot::Mutex;
 
 use crate::ops;
@@ -155,7 +155,7 @@ impl Activity {
             ),
             interface: INTERFACES[interface].to_owned(),
             micros,
-            request_id: shortened(ozone_common::request::split(request.trace_id()).0),
+            request_id: shortened(ozone_telemetry::request::split(request.trace_id()).0),
         };
         slowest.insert(
             rank,

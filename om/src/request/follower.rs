@@ -6,12 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::metric;
 use ozone_common::supervisor;
 use ozone_proto::om::ozone_manager_peer_service_client::OzoneManagerPeerServiceClient;
 use ozone_proto::om::{OmRequest, OmResponse, ReadIndexRequest, ReadIndexResponse, Standing};
 use ozone_raft::RaftError;
 use ozone_rpc::channel::Channels;
+use ozone_telemetry::metric;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::access::identities;

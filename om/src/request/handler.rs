@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use ozone_common::audit::AuditLog;
 use ozone_proto::epoch::Position;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 use ozone_rpc::channel::Channels;
 use ozone_rpc::server::Charge;
 use ozone_security::identity::Role;
+use ozone_telemetry::audit::AuditLog;
 use tokio::task::JoinError;
 
 use crate::ops;

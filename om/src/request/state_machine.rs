@@ -345,7 +345,7 @@ impl StateMachine for OmState {
     }
 
     fn discard_previous(&self) -> Result<(), StateMachineError> {
-        ozone_kv::discard_previous(&ozone_common::disk::RealDisk, &self.dir().join(store::NAME))
+        ozone_kv::discard_previous(&ozone_disk::RealDisk, &self.dir().join(store::NAME))
             .map_err(StateMachineError::new)
     }
 

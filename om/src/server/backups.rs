@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use ozone_backup::{Backups, Member, Schedule, State};
-use ozone_common::config::Config;
-use ozone_common::version_file::VersionFile;
 use ozone_common::worker::Workers;
+use ozone_config::Config;
+use ozone_disk::version_file::VersionFile;
 use ozone_proto::backup::Losses;
 
 use crate::access::identities;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_backup::EpochRequest;
-use ozone_common::disk::Disk;
+use ozone_disk::Disk;
 use tokio::time::timeout;
 
 use crate::error::{OmError, Result};

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ozone_common::config::{Config, ServiceNode, om_nodes, own_node};
-use ozone_common::disk::Disk;
+use ozone_config::{Config, ServiceNode, om_nodes, own_node};
+use ozone_disk::Disk;
 use ozone_raft::{
     Group, GroupConfig, LayoutConfig, MemberInfo, Peer, RaftError, RaftHost, RaftOptions,
     ScrubConfig, ServiceConfig, Survivor,

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ozone_common::config::{HostPort, ServiceNode};
-use ozone_common::http::{Health, HttpServer, Monitoring, health_check};
+use ozone_config::{HostPort, ServiceNode};
 use ozone_hadoop::{Limits, Server};
+use ozone_http::{Health, HttpServer, Monitoring, health_check};
 use ozone_proto::om::ozone_manager_peer_service_server::OzoneManagerPeerServiceServer;
 use ozone_proto::virtual_block::virtual_block_service_server::VirtualBlockServiceServer;
 use ozone_raft::{Group, LogPosition, RaftHost};

@@ -1,6 +1,6 @@
 //! Certificate enrolment of the OM.
 
-use ozone_common::version_file::VersionFile;
+use ozone_disk::version_file::VersionFile;
 use ozone_security::enrol::{Enrolment, RenewalWorker};
 use ozone_security::identity::Role;
 use ozone_security::settings::{SecuritySettings, host_names};

@@ -1,8 +1,8 @@
 //! Settings that the OM validates or derives from its configuration.
 
 use ozone_backup::Location;
-use ozone_common::config::Config;
-use ozone_common::trash;
+use ozone_config::Config;
+use ozone_config::trash;
 use ozone_kv::Machine;
 use ozone_model::Redundancy;
 use ozone_proto::om::BucketLayoutProto;

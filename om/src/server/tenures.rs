@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_backup::Backups;
-use ozone_common::config::Config;
-use ozone_common::disk::Disk;
 use ozone_common::supervisor;
 use ozone_common::worker::Workers;
+use ozone_config::Config;
+use ozone_disk::Disk;
 use ozone_raft::Tenure;
 use ozone_rpc::channel::Channels;
 use ozone_security::identity::Role;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_macros::boxed_async;
 use ozone_proto::namespace::AdvanceClockRequest;
 use ozone_proto::om::om_request::Body;
+use ozone_telemetry::metric;
 use tokio_util::sync::CancellationToken;
 
 use crate::ops::operation::Proposer;

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::EncodeKey;
 use ozone_macros::boxed_async;
@@ -17,6 +16,7 @@ use ozone_proto::namespace::{ApplyLifecycleRequest, ApplyLifecycleResponse, Buck
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::settings::SettingKind;
+use ozone_telemetry::metric;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{OmError, Result, refuse};

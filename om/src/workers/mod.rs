@@ -39,7 +39,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::{EncodeKey, Keys, Table};
 use ozone_macros::boxed_async;
@@ -47,6 +46,7 @@ use ozone_model::RangeSet;
 use ozone_om_schema::{FreedBlockKey, InodeKey};
 use ozone_proto::namespace::{CloseSessionRequest, DeletedRow, FreedBlockRow, PurgeRequest};
 use ozone_proto::om::om_request::Body;
+use ozone_telemetry::metric;
 use tokio_util::sync::CancellationToken;
 
 use self::backup_gate::Freed;

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::disk::{Disk, replace_file};
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_disk::{Disk, replace_file};
 use ozone_kv::Keys;
 use ozone_macros::boxed_async;
 use tokio_util::sync::CancellationToken;
@@ -80,7 +80,7 @@ impl Worker for SavedMetrics {
 
 #[cfg(test)]
 mod tests {
-    use ozone_common::disk::RealDisk;
+    use ozone_disk::RealDisk;
     use ozone_om_schema::BucketKey;
     use ozone_proto::namespace::BucketRow;
 

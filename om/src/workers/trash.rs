@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::config::{Config, ConfigError};
-use ozone_common::trash;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_config::trash;
+use ozone_config::{Config, ConfigError};
 use ozone_kv::Keys;
 use ozone_macros::boxed_async;
 use ozone_model::hadoop::trash::{CURRENT, TRASH, checkpoint_name, is_expired};

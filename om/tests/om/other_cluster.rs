@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::clock::SystemClock;
-use ozone_common::config::Config;
-use ozone_common::disk::RealDisk;
 use ozone_common::net::TcpNet;
 use ozone_common::rng::OsRng;
+use ozone_config::Config;
+use ozone_disk::RealDisk;
 use ozone_om::store::storage_dirs::{ClusterIdentity, StorageDirs};
 use ozone_om::{OmOptions, OmServer};
 use ozone_proto::hdds::block::scm_block_location_protocol_service_server::{

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use ozone_common::audit::shortened;
 use ozone_common::clock::Clock;
-use ozone_common::config::cluster;
+use ozone_config::cluster;
 use ozone_proto::scm::{ChangeSettingsRequest, ClusterSettings, Setting};
 use ozone_security::identity::{Role, Subject};
+use ozone_telemetry::audit::shortened;
 
 use crate::config::settings::Settings;
 use crate::error::ScmError;

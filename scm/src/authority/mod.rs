@@ -16,9 +16,9 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use ozone_common::config::Config;
-use ozone_common::disk::Disk;
-use ozone_common::version_file::VersionFile;
+use ozone_config::Config;
+use ozone_disk::Disk;
+use ozone_disk::version_file::VersionFile;
 use ozone_security::ca::{CertificateAuthority, Grant, TrustLevel};
 use ozone_security::chain::serial;
 use ozone_security::credentials::{CredentialError, Credentials, Owner, to_pem};

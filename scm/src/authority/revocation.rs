@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ozone_common::clock::Clock;
-use ozone_common::config::public::Endpoint;
-use ozone_common::config::{Config, HostPort};
+use ozone_config::public::Endpoint;
+use ozone_config::{Config, HostPort};
 use ozone_proto::scm::{
     CertificateList, PublicHost, Revocation, RevokeCertificatesRequest, Setting, TrustList,
 };

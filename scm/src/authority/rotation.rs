@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
-use ozone_common::disk::{RealDisk, set_aside};
 use ozone_common::worker::WorkError;
+use ozone_disk::{RealDisk, set_aside};
 use ozone_proto::scm::{CertificateList, RotateRootRequest};
 use ozone_security::ca::{Grant, TrustLevel};
 use ozone_security::credentials::{Credentials, Owner, from_pem, to_pem};

@@ -3,7 +3,7 @@
 use std::io;
 
 use ozone_common::ids::DatanodeId;
-use ozone_common::topology::{DEFAULT_RACK, parse_rack};
+use ozone_config::topology::{DEFAULT_RACK, parse_rack};
 use ozone_kv::blocking;
 use ozone_proto::hdds::DatanodeDetailsProto;
 

@@ -1,6 +1,6 @@
 //! The configured SCMs. The configuration names addresses only; the Raft group records the ids.
 
-use ozone_common::config::{
+use ozone_config::{
     Config, ConfigError, HostPort, ServiceNode, own_node, scm_addresses, scm_nodes,
 };
 

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ozone_common::clock::{Clock, SystemClock};
-use ozone_common::config::{Config, HostPort};
-use ozone_common::disk::{Disk, RealDisk};
 use ozone_common::net::{Net, TcpNet};
 use ozone_common::rng::{OsRng, Rng};
+use ozone_config::{Config, HostPort};
+use ozone_disk::{Disk, RealDisk};
 
 use crate::error::StartError;
 

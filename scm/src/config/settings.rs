@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use ozone_common::config::cluster::Values;
-use ozone_common::config::{Config, ConfigError};
-use ozone_common::topology::{RackMapping, machine, stated_rack};
+use ozone_config::cluster::Values;
+use ozone_config::topology::{RackMapping, machine, stated_rack};
+use ozone_config::{Config, ConfigError};
 use ozone_model::Redundancy;
 use ozone_security::secret_keys::RotationPolicy;
 

@@ -13,10 +13,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use ozone_common::clock::Clock;
-use ozone_common::config::Config;
-use ozone_common::disk::{Disk, replace_file};
 use ozone_common::rng::Rng;
-use ozone_common::version_file::{NodeType, VersionFile};
+use ozone_config::Config;
+use ozone_disk::version_file::{NodeType, VersionFile};
+use ozone_disk::{Disk, replace_file};
 use ozone_raft::{CORRUPT_MARK, DIVERGED_MARK};
 use uuid::Uuid;
 
@@ -320,8 +320,8 @@ pub(crate) fn format(
 #[cfg(test)]
 mod tests {
     use ozone_common::clock::ManualClock;
-    use ozone_common::disk::RealDisk;
     use ozone_common::rng::SeededRng;
+    use ozone_disk::RealDisk;
 
     use super::*;
 

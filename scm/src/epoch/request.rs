@@ -1,8 +1,8 @@
 //! Asks the next start for a new epoch.
 
 use ozone_backup::EpochRequest;
-use ozone_common::config::Config;
-use ozone_common::disk::RealDisk;
+use ozone_config::Config;
+use ozone_disk::RealDisk;
 
 use crate::config::members::Members;
 use crate::config::storage_dirs::Layout;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use ozone_backup::{Backups, Member, ServerDirs, State};
-use ozone_common::config::Config;
 use ozone_common::worker::Workers;
+use ozone_config::Config;
 use ozone_raft::Group;
 
 use crate::config::members::Members;

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ozone_common::config::{Config, ConfigError};
+use ozone_config::{Config, ConfigError};
 use ozone_raft::{
     Group, GroupConfig, LayoutConfig, MemberInfo, Peer, RaftError, RaftHost, RaftOptions,
     ScrubConfig, ServiceConfig,

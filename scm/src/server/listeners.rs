@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ozone_common::config::{Config, HostPort};
 use ozone_common::net::Net;
+use ozone_config::{Config, HostPort};
 use ozone_rpc::server::{Listener, ListenerIdentity, ServerHandle};
 use ozone_security::identity::client_name;
 use ozone_security::tls::Transport;

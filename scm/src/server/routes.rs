@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use ozone_common::audit::AuditLog;
 use ozone_proto::hdds::block::scm_block_location_protocol_service_server::ScmBlockLocationProtocolServiceServer;
 use ozone_proto::scm::discovery_service_server::DiscoveryServiceServer;
 use ozone_proto::scm::scm_admin_service_server::ScmAdminServiceServer;
@@ -11,6 +10,7 @@ use ozone_proto::scm::scm_peer_service_server::ScmPeerServiceServer;
 use ozone_proto::scm::scm_security_service_server::ScmSecurityServiceServer;
 use ozone_raft::Directories;
 use ozone_rpc::MAX_MESSAGE;
+use ozone_telemetry::audit::AuditLog;
 use tonic::service::Routes;
 
 use super::assembly::{Base, Ca, Storage};

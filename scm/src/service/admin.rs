@@ -4,7 +4,6 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use futures::TryFutureExt;
-use ozone_common::audit::{AuditLog, Event, Pending, shortened};
 use ozone_proto::backup::CreateRequest;
 use ozone_proto::fsck::{BlockPage, ContainerList, ListQueued};
 use ozone_proto::monitor::InspectRequest;
@@ -19,6 +18,7 @@ use ozone_proto::scm::{
 };
 use ozone_rpc::server::PeerInfo;
 use ozone_security::identity::Role;
+use ozone_telemetry::audit::{AuditLog, Event, Pending, shortened};
 use tonic::{Request, Response, Status};
 
 use super::{require, status};

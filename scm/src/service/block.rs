@@ -5,8 +5,6 @@ use std::time::Instant;
 
 use ozone_common::clock::Clock;
 use ozone_common::ids::ContainerId;
-use ozone_common::metric;
-use ozone_common::request::proceed;
 use ozone_model::{DiskClass, Redundancy, UnitIndex};
 use ozone_proto::epoch::{WitnessOmRequest, WitnessOmResponse};
 use ozone_proto::hdds::block::scm_block_location_protocol_service_server::ScmBlockLocationProtocolService;
@@ -21,6 +19,8 @@ use ozone_proto::hdds::block::{
 use ozone_proto::hdds::{self, LifeCycleState, PipelineState, ReplicationType};
 use ozone_proto::scm::ReplicaState;
 use ozone_security::identity::Role;
+use ozone_telemetry::metric;
+use ozone_telemetry::request::proceed;
 use tonic::{Request as GrpcRequest, Response as GrpcResponse};
 
 use super::require;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use ozone_common::metric;
 use ozone_proto::scm::scm_datanode_service_server::ScmDatanodeService;
 use ozone_proto::scm::{HeartbeatRequest, HeartbeatResponse, RegisterRequest, RegisterResponse};
 use ozone_security::identity::Role;
+use ozone_telemetry::metric;
 use tonic::{Request, Response, Status};
 
 use super::{require, status};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
-use ozone_common::config::HostPort;
+use ozone_config::HostPort;
 use ozone_proto::scm::discovery_service_server::DiscoveryService;
 use ozone_proto::scm::{GetMembersRequest, GetMembersResponse, ServiceReport};
 use ozone_rpc::server::PeerInfo;

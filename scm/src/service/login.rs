@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
-use ozone_common::audit::{AuditLog, Event};
-use ozone_common::config::Config;
 use ozone_common::net::Net;
+use ozone_config::Config;
 use ozone_proto::scm::scm_login_service_server::{ScmLoginService, ScmLoginServiceServer};
 use ozone_proto::scm::{LoginRequest, LoginResponse};
 use ozone_rpc::server::{Listener, PeerInfo, ServerHandle};
@@ -13,6 +12,7 @@ use ozone_security::kerberos::{Accepted, Acceptor};
 use ozone_security::login::{self, ADDRESS};
 use ozone_security::settings::tls_enabled;
 use ozone_security::summary::Summary;
+use ozone_telemetry::audit::{AuditLog, Event};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 

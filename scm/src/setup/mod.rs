@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ozone_common::clock::{Clock, SystemClock};
-use ozone_common::config::Config;
-use ozone_common::disk::{Disk, RealDisk};
 use ozone_common::rng::OsRng;
+use ozone_config::Config;
+use ozone_disk::{Disk, RealDisk};
 use ozone_proto::hdds::block::scm_block_location_protocol_service_client::ScmBlockLocationProtocolServiceClient;
 use ozone_proto::hdds::block::{
     GetScmInfoRequestProto, GetScmInfoResponseProto, ScmBlockLocationRequest, Type,

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use ozone_common::disk::{kept_path, set_aside};
+use ozone_disk::{kept_path, set_aside};
 
 use crate::authority::{Authority, CertificatePolicy, record_serial};
 use crate::config::members::Members;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use anyhow::ensure;
-use ozone_common::config::Config;
 use ozone_common::ids::{ContainerId, DatanodeId, PipelineId};
 use ozone_common::rng::{Rng, SeededRng};
+use ozone_config::Config;
 use ozone_kv::{Batch, Db, DbOptions};
 use ozone_model::{DiskClass, Redundancy};
 use ozone_placement::{Datanode, Location, Map};

@@ -7,8 +7,8 @@ use http::uri::Authority;
 use http::{HeaderValue, StatusCode, header};
 use ozone_client::Ofs;
 use ozone_client::ofs::OfsPath;
-use ozone_common::gateway::{Memory, RequestBody, Ticket};
-use ozone_common::http::HealthCheck;
+use ozone_gateway::{Memory, RequestBody, Ticket};
+use ozone_http::HealthCheck;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 use serde_json::{Value, json};
 

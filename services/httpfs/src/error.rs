@@ -3,10 +3,10 @@
 use std::fmt::Display;
 
 use http::StatusCode;
+use ozone_admission::Busy;
 use ozone_client::ClientError;
 use ozone_client::ofs::OfsError;
 use ozone_client::wire::om::Status;
-use ozone_common::admission::Busy;
 use serde_json::{Value, json};
 
 /// The kinds of errors that clients tell apart.

@@ -9,10 +9,9 @@ use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
 use http::{HeaderValue, header};
 use ozone_client::acl::is_acl;
 use ozone_client::ofs::{FileStatus, Kind};
-use ozone_common::admission;
 use ozone_common::caller::NOBODY;
-use ozone_common::gateway::Memory;
-use ozone_common::request;
+use ozone_gateway::Memory;
+use ozone_telemetry::request;
 use serde_json::{Value, json};
 
 use crate::error::{RemoteError, Result};
@@ -82,7 +81,7 @@ pub(crate) async fn paged(
                 let length = text.len();
                 // If the permit cannot grow, the next page waits for the larger size.
                 permit.resize(length);
-                let data = admission::counted(text.into(), permit);
+                let data = ozone_admission::counted(text.into(), permit);
                 (data, (texts, memory, length))
             }))
         },

@@ -9,14 +9,15 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, header};
 use hyper::body::{Body as _, Incoming};
 use ozone_client::{Client, Ofs};
-use ozone_common::audit::{AuditLog, Event, shortened};
-use ozone_common::config::Config;
-use ozone_common::config::public::has_web_tls;
-use ozone_common::gateway::{
+use ozone_common::net::Net;
+use ozone_config::Config;
+use ozone_config::public::has_web_tls;
+use ozone_gateway::{
     Listener, Memory, NoResponse, RequestBody, ResponsePending, Server, StartError, Ticket,
 };
-use ozone_common::net::Net;
-use ozone_common::{metric, request, telemetry};
+use ozone_telemetry::audit::{AuditLog, Event, shortened};
+use ozone_telemetry::metric;
+use ozone_telemetry::request;
 use percent_encoding::percent_decode_str;
 use serde_json::json;
 
@@ -55,7 +56,7 @@ pub fn start<'a>(
 ) -> BoxFuture<'a, Result<Server, StartError>> {
     Box::pin(async move {
         let listener = Listener::bind(config, net, ADDRESS_KEY, "HttpFS").await?;
-        telemetry::metrics_handle().map_err(StartError::new)?;
+        ozone_telemetry::metrics_handle().map_err(StartError::new)?;
         let (own, host) = (config.clone(), config.get_address(ADDRESS_KEY)?.host);
         let health = client.health_check();
         let authenticator =
@@ -105,8 +106,8 @@ impl Connection {
             return Ok(reply);
         }
         if head.uri.path() == "/prom" {
-            let text = telemetry::render_metrics().await;
-            return Ok(reply::typed(telemetry::METRICS_TYPE, text));
+            let text = ozone_telemetry::render_metrics().await;
+            return Ok(reply::typed(ozone_telemetry::METRICS_TYPE, text));
         }
         let (has_body, is_read) = (!body.is_end_stream(), head.method == Method::GET);
         let body = RequestBody::new(

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use ozone_client::ClientError;
-use ozone_common::audit::AuditError;
-use ozone_common::config::ConfigError;
+use ozone_config::ConfigError;
 use ozone_security::https::HttpsError;
+use ozone_telemetry::audit::AuditError;
 
 /// A failure at startup.
 #[derive(Debug, thiserror::Error)]

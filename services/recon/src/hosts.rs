@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ozone_common::config::HostPort;
+use ozone_config::HostPort;
 use ozone_proto::scm::{HostInfo, HostedService, ServiceState, Survey};
 
 use crate::cluster::{Failure, Member, Observation, Service};

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, OptionFuture};
+use ozone_admission::Admission;
 use ozone_client::ClientConfig;
-use ozone_common::admission::Admission;
-use ozone_common::audit::AuditLog;
-use ozone_common::config::Config;
-use ozone_common::config::public::Endpoint;
-use ozone_common::config::public::has_web_tls;
-use ozone_common::http::{Health, HttpServer, Monitoring, health_check};
 use ozone_common::net::Net;
 use ozone_common::supervisor;
+use ozone_config::Config;
+use ozone_config::public::Endpoint;
+use ozone_config::public::has_web_tls;
+use ozone_http::{Health, HttpServer, Monitoring, health_check};
 use ozone_security::https::web_net;
 use ozone_security::origin::Proxies;
 use ozone_security::settings::tls_enabled;
+use ozone_telemetry::audit::AuditLog;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::ReconError;

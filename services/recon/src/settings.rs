@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ozone_common::config::cluster::readers;
+use ozone_config::cluster::readers;
 use ozone_proto::scm::{ScmReport, ServiceState, Setting};
 use serde::Serialize;
 use utoipa::ToSchema;

@@ -5,8 +5,8 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use ozone_common::disk::{RealDisk, replace_file};
 use ozone_common::supervisor;
+use ozone_disk::{RealDisk, replace_file};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -2,11 +2,11 @@
 
 use http::header::{ALLOW, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
+use ozone_admission::Busy;
 use ozone_client::ClientError;
 use ozone_client::native_acl::{ACL_IN_USE, ACLS_DISABLED};
 use ozone_client::wire::om::Status;
 use ozone_client::wire::version::{MARKER_IN_REFUSAL, VersionId};
-use ozone_common::admission::Busy;
 use s3s::header::{X_AMZ_DELETE_MARKER, X_AMZ_VERSION_ID};
 use s3s::{Body, S3Error, S3ErrorCode};
 
@@ -117,7 +117,7 @@ pub(crate) fn add_error_details(response: &mut Response<Body>, date: Option<&str
         text = format!("{before}{after}");
         elements.insert_str(0, &format!("<Message>{message}</Message>"));
     }
-    if let Some(id) = ozone_common::request::current_id() {
+    if let Some(id) = ozone_telemetry::request::current_id() {
         elements += &format!("<RequestId>{id}</RequestId>");
     }
     if !elements.is_empty() {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::stat::{major, minor};
 use nix::sys::utsname::uname;
-use ozone_common::disk::{Disk, OpenMode, RealDisk};
+use ozone_disk::{Disk, OpenMode, RealDisk};
 use procfs::{CpuInfo, Current, Meminfo};
 
 use crate::args::{RunArgs, Sizes};

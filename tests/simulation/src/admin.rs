@@ -10,7 +10,7 @@ use ozone_client::wire::om::om_request::Body as Request;
 use ozone_client::wire::om::om_response::Body as Response;
 use ozone_client::wire::om::{BucketLayoutProto, ChecksumRequest, TransferLeadershipRequest};
 use ozone_client::wire::settings::Encryption;
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_fsck::{FsckArgs, Report};
 use ozone_proto::hdds::PipelineState;
 use ozone_proto::scm::StatusRequest;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ozone_common::config::Config;
+use ozone_config::Config;
 
 use crate::hosts::{DATANODES, GATEWAY, Host, OMS, SCMS};
 use crate::plan::{Feature, Plan};

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
 
-use ozone_common::disk::{
-    DirEntry, Disk, DiskFile, DiskSpace, FaultyDisk, FileInfo, OpenMode, RealDisk,
-};
+use ozone_disk::{DirEntry, Disk, DiskFile, DiskSpace, FaultyDisk, FileInfo, OpenMode, RealDisk};
 use tokio::sync::Notify;
 
 use crate::kernel;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
-use ozone_common::config::Config;
+use ozone_config::Config;
 
 use crate::kernel;
 use crate::plan::{Fault, Feature, Plan};

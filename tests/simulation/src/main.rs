@@ -57,7 +57,7 @@ fn main() {
     };
     // The recorder of metrics calibrates its clock.
     kernel::boot(seed.parse().expect("the seed is a number"), || {
-        ozone_common::telemetry::metrics_handle().expect("a recorder");
+        ozone_telemetry::metrics_handle().expect("a recorder");
     });
     trace::install();
     ozone_scm::enforce_lock_order();

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ozone_client::ClientConfig;
-use ozone_common::config::Config;
 use ozone_common::net::{BoxStream, Net, NetListener};
+use ozone_config::Config;
 use ozone_macros::boxed_async;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};

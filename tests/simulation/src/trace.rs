@@ -77,7 +77,7 @@ pub(crate) fn summarize() {
     for (kind, count) in COUNTS.lock().iter() {
         println!("count {count} {kind}");
     }
-    let metrics = ozone_common::telemetry::metrics_handle()
+    let metrics = ozone_telemetry::metrics_handle()
         .expect("a recorder")
         .render();
     let samples = metrics.lines().filter_map(|line| line.rsplit_once(' '));

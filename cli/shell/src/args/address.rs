@@ -5,7 +5,7 @@
 
 use ozone_client::objects::KeyName;
 use ozone_client::wire::version::{self, VersionId};
-use ozone_common::config::{Config, HostPort};
+use ozone_config::{Config, HostPort};
 
 use crate::error::{CliError, Result};
 
@@ -227,7 +227,7 @@ fn split_server(text: &str) -> Result<(&str, &str)> {
 
 #[cfg(test)]
 mod tests {
-    use ozone_common::config::om_nodes;
+    use ozone_config::om_nodes;
 
     use super::*;
 

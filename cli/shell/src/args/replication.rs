@@ -6,7 +6,7 @@ use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::{Arg, Command, ValueEnum};
 use ozone_client::model::Redundancy;
-use ozone_common::config::Config;
+use ozone_config::Config;
 use serde::Serialize;
 
 use crate::error::{CliError, Result};

@@ -20,7 +20,7 @@ use clap::{Parser, Subcommand};
 use futures::future::LocalBoxFuture;
 use ozone_client::Client;
 use ozone_client::objects::KeyName;
-use ozone_common::config::Config;
+use ozone_config::Config;
 
 use crate::args::address::Address;
 use crate::args::usage::missing;

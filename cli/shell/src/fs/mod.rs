@@ -38,8 +38,8 @@ mod xattr;
 use std::process::ExitCode;
 
 use futures::future::LocalBoxFuture;
-use ozone_common::config::Config;
-use ozone_common::request;
+use ozone_config::Config;
+use ozone_telemetry::request;
 
 use crate::output::{is_closed_pipe, print_stderr};
 use error::{FsError, Result};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_client::ofs::{Level, OfsError, OfsPath, Trash, TrashOutcome};
-use ozone_common::trash;
+use ozone_config::trash;
 
 use super::error::{BackendError, FsError, Result};
 use super::filesystem::{Cluster, FileSystem};

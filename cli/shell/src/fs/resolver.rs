@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ozone_client::Client;
 use ozone_client::ofs::Ofs;
-use ozone_common::config::Config;
+use ozone_config::Config;
 use tokio::sync::Mutex;
 
 use super::error::{FsError, Result};

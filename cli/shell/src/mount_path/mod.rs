@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 use ozone_client::Client;
 use ozone_client::objects::Page;
 use ozone_client::wire::om::Status;
-use ozone_common::mount_table::Mounted;
 use ozone_common::names::validate_volume_name;
+use ozone_disk::mount_table::Mounted;
 use tokio::fs;
 
 use self::origin::{MountOrigin, identity, object_id};

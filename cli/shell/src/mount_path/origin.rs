@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use ozone_client::Client;
 use ozone_client::objects::{BucketName, KeyName};
-use ozone_common::mount_table::Mounted;
 use ozone_common::supervisor;
+use ozone_disk::mount_table::Mounted;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ozone_common::mount_table::{self, Mounted};
+use ozone_disk::mount_table::{self, Mounted};
 
 pub(super) struct Table(Vec<Mounted>);
 

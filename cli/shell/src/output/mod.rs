@@ -8,7 +8,8 @@ pub(crate) mod table;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
-use ozone_common::{report, terminal};
+use ozone_common::report;
+use ozone_common::terminal;
 use serde::Serialize;
 use tokio::io::AsyncWriteExt;
 

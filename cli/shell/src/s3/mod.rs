@@ -10,8 +10,8 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use futures::future::LocalBoxFuture;
 use ozone_client::Client;
-use ozone_common::config::Config;
-use ozone_common::request;
+use ozone_config::Config;
+use ozone_telemetry::request;
 
 use crate::args::address::Address;
 use crate::args::usage::missing;

@@ -24,8 +24,8 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use futures::future::LocalBoxFuture;
 use ozone_client::wire::om::ozone_obj::ObjectType;
-use ozone_common::config::Config;
-use ozone_common::request;
+use ozone_config::Config;
+use ozone_telemetry::request;
 
 use crate::args::usage::missing;
 use crate::error::{CliError, Result};

@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use clap::Parser;
-use ozone_common::config::Config;
+use ozone_config::Config;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::args::single_dash::expand_options;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use ozone_client::tokens::TokenFile;
-use ozone_common::config::scm_addresses;
+use ozone_config::scm_addresses;
 use serde::Serialize;
 
 use crate::args::address::Address;

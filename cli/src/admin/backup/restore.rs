@@ -6,10 +6,10 @@ use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
 use ozone_backup::{Location, Restore};
 use ozone_common::clock::{Clock, SystemClock};
-use ozone_common::config::Config;
-use ozone_common::disk::{RealDisk, kept_path};
 use ozone_common::report;
-use ozone_common::version_file::VersionFile;
+use ozone_config::Config;
+use ozone_disk::version_file::VersionFile;
+use ozone_disk::{RealDisk, kept_path};
 use ozone_om::store::storage_dirs::StorageDirs;
 
 use crate::{output, recover};

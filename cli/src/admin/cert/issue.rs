@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Subcommand, ValueEnum};
-use ozone_common::config::Config;
 use ozone_common::units::parse_duration_with_unit;
+use ozone_config::Config;
 use ozone_scm::{CertificateFor, ScmOptions};
 
 use crate::mount_limits::LimitArgs;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_proto::scm::{
     CertificateInfo, CertificateList, ListCertificatesRequest, Revocation,
     RevokeCertificatesRequest, RotateRootRequest,

@@ -9,9 +9,9 @@ use ozone_client::model::ContentUsage;
 use ozone_client::namespace::{ROOT, dir_of};
 use ozone_client::objects::KeyName;
 use ozone_client::proto::{DirRef, InodeKind, InodeRow, Quota, Usage};
-use ozone_common::config::Config;
 use ozone_common::escape;
 use ozone_common::terminal;
+use ozone_config::Config;
 use ozone_shell::{CliError, Result, Shell, hadoop_size, print_json, print_line};
 use serde_json::json;
 

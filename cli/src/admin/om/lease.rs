@@ -4,7 +4,7 @@ use clap::Subcommand;
 use ozone_client::ofs::Ofs;
 use ozone_client::proto::RecoverWriteLeaseRequest;
 use ozone_client::wire::om::om_request::Body as Request;
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_shell::{CliError, MountPath, Result, Syntax, config_for, connect, print_line};
 
 /// The subcommands of `ozone admin om lease`.

@@ -12,7 +12,7 @@ use ozone_client::wire::om::{
     ChecksumRequest, ChecksumResponse, RefetchSecretKeyRequest, RemoveOmRequest, ReplicaChecksum,
     ServiceListRequest, TableChecksum, TransferLeadershipRequest,
 };
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_shell::json::Instant;
 use ozone_shell::{CliError, Result, config_for, connect, print_json, print_line};
 use serde_json::json;

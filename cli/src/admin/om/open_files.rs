@@ -3,7 +3,7 @@
 use ozone_client::wire::om::om_request::Body as Request;
 use ozone_client::wire::om::om_response::Body as Reply;
 use ozone_client::wire::om::{KeyInfo, ListOpenFilesRequest, ListOpenFilesResponse};
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_shell::json::Instant;
 use ozone_shell::{Result, cluster_path};
 use serde_json::{Value, json};

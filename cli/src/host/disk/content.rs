@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use ozone_common::disk::RealDisk;
 use ozone_datanode::storage_dirs::{VolumeLayout, VolumeVersion};
+use ozone_disk::RealDisk;
 
 use crate::host::preflight;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use ozone_common::http::fetch;
+use ozone_http::fetch;
 use serde_json::Value;
 
 use crate::host::block_on;

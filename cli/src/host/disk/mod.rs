@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::Subcommand;
-use ozone_common::config::{Config, DiskDir};
 use ozone_common::report;
+use ozone_config::{Config, DiskDir};
 use serde_json::json;
 
 use self::health::Health;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use ozone_client::ClientConfig;
-use ozone_common::config::Config;
 use ozone_common::report;
+use ozone_config::Config;
 use ozone_proto::scm::{HostInfo, HostedService, ServiceState, Survey, SurveyRequest};
 use ozone_recon::cluster::{Observation, Probe, Service as Group};
 use ozone_recon::hosts;

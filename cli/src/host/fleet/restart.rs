@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
-use ozone_common::config::Config;
 use ozone_common::report;
 use ozone_common::rng::{OsRng, Rng};
+use ozone_config::Config;
 use ozone_proto::scm::{HostInfo, ServiceOrder, ServiceReport, ServiceState, Survey};
 use ozone_recon::cluster::Observation;
 use ozone_recon::hosts::{self, DATANODE, host_of, quorum_obstacle};

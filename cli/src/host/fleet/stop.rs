@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
-use ozone_common::config::Config;
 use ozone_common::report;
+use ozone_config::Config;
 use ozone_proto::scm::{ServiceState, Survey};
 use ozone_recon::cluster::{Observation, Service as Group};
 use ozone_recon::hosts::{self, DATANODE, data_obstacles, host_of, quorum_obstacle};

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use ozone_common::clock::{Clock, SystemClock};
-use ozone_common::config::HostPort;
-use ozone_common::http::fetch;
+use ozone_config::HostPort;
+use ozone_http::fetch;
 use ozone_security::hosts::addresses_of;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

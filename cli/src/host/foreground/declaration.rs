@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use ozone_common::config::{Config, HostPort, Source, source_of_route};
-use ozone_common::http::TLS_KEY;
-use ozone_common::topology::MACHINE_KEY;
+use ozone_config::public::TLS_KEY;
+use ozone_config::topology::MACHINE_KEY;
+use ozone_config::{Config, HostPort, Source, source_of_route};
 
 use super::secret::{Kind, Secrets};
 use super::until;
@@ -244,7 +244,7 @@ fn check_no_other_layout(plan: &Plan) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use ozone_common::config::ConfigSources;
+    use ozone_config::ConfigSources;
 
     use super::*;
 

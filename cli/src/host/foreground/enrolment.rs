@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use ozone_common::config::HostPort;
+use ozone_config::HostPort;
 use ozone_security::join::JoinToken;
 
 use super::calls::{self, Invitation, Phase};

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use ozone_common::config::Config;
 use ozone_common::waiting::Wait;
+use ozone_config::Config;
 
 use self::calls::Phase;
 use self::declaration::Declaration;

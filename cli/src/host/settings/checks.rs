@@ -4,10 +4,10 @@ use std::fs::File;
 use std::process::Output;
 
 use anyhow::{Context, Result, ensure};
-use ozone_common::config::cluster::{self, Values};
-use ozone_common::config::{Config, om_nodes, scm_nodes};
 use ozone_common::net::TcpNet;
-use ozone_common::topology::reader_rack;
+use ozone_config::cluster::{self, Values};
+use ozone_config::topology::reader_rack;
+use ozone_config::{Config, om_nodes, scm_nodes};
 use ozone_security::https::web_net;
 use ozone_security::settings::{SecuritySettings, local_hostname};
 

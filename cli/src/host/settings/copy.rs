@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use nix::unistd::{AccessFlags, access};
-use ozone_common::config::{Config, cluster};
 use ozone_common::report;
+use ozone_config::{Config, cluster};
 use ozone_proto::scm::{
     ClusterSettings, GetMembersRequest, GetMembersResponse, GetSettingsRequest, RunningSettings,
     Setting,

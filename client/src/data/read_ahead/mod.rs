@@ -207,7 +207,9 @@ impl ReadAhead {
 pub(super) fn spawn(
     fetch: impl Future<Output = Result<Vec<Bytes>, Option<Instant>>> + Send + 'static,
 ) -> Fetch {
-    let task = AbortOnDropHandle::new(tokio::spawn(ozone_common::request::carry(Box::pin(fetch))));
+    let task = AbortOnDropHandle::new(tokio::spawn(ozone_telemetry::request::carry(Box::pin(
+        fetch,
+    ))));
     let wait = async move { task.await.unwrap_or(Err(None)).map(Arc::new) };
     wait.boxed().shared()
 }

@@ -1,6 +1,6 @@
 //! Creating, importing and closing containers.
 
-use ozone_common::disk::FaultyDisk;
+use ozone_disk::FaultyDisk;
 use ozone_proto::scm::{ImportBlock, ImportHeader};
 
 use super::*;

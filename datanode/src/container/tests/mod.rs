@@ -10,7 +10,7 @@ mod recovery;
 mod repair;
 mod trim;
 
-use ozone_common::disk::{Disk, RealDisk};
+use ozone_disk::{Disk, RealDisk};
 
 use super::*;
 use crate::chunk::Chunk;

@@ -1,6 +1,6 @@
 //! Restarts, power cuts and failed fsyncs.
 
-use ozone_common::disk::{FaultyDisk, PowerCut};
+use ozone_disk::{FaultyDisk, PowerCut};
 
 use super::*;
 

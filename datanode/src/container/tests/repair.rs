@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ozone_common::disk::{FaultyDisk, OpenMode, PowerCut};
+use ozone_disk::{FaultyDisk, OpenMode, PowerCut};
 
 use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::MetadataExt;
 
-use ozone_common::disk::{FaultyDisk, PowerCut};
+use ozone_disk::{FaultyDisk, PowerCut};
 
 use super::*;
 

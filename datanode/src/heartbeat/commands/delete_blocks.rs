@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ozone_common::metric;
 use ozone_proto::scm::{DeleteBlocks, DeletedBlocksTransaction};
+use ozone_telemetry::metric;
 
 use super::transactions::{LOG_TIMEOUT, container_of};
 use super::{Executor, Outcome};

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::metric;
 use ozone_proto::hdds::BlockRanges;
 use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::ranges::from_sorted_bounds;
 use ozone_proto::scm::{TrimBlocks, TrimTransaction};
+use ozone_telemetry::metric;
 
 use super::transactions::{LOG_TIMEOUT, container_of};
 use super::{Executor, Outcome};

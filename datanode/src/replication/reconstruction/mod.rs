@@ -10,9 +10,9 @@ mod sources;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ozone_common::metric;
 use ozone_proto::hdds::datanode::{Result as Code, Stripes};
 use ozone_proto::scm::{ImportBlock, ImportHeader};
+use ozone_telemetry::metric;
 
 use self::inventory::Inventory;
 pub(crate) use self::sources::Source;

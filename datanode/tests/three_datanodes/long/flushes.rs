@@ -1,6 +1,6 @@
 //! The long tests of [`crate::flushes`].
 
-use ozone_common::disk::PowerCut;
+use ozone_disk::PowerCut;
 
 use crate::flushes::Appender;
 

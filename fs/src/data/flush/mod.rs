@@ -16,8 +16,8 @@ use ozone_client::FileWriter;
 use ozone_client::data::ProgressWatch;
 use ozone_common::backoff::Backoff;
 use ozone_common::clock::Clock;
-use ozone_common::request::carry;
 use ozone_macros::boxed_async;
+use ozone_telemetry::request::carry;
 
 use crate::cache::dirty_files::DirtyFiles;
 use crate::cache::inode::Inode;

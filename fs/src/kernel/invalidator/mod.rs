@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use ozone_common::clock::Clock;
-use ozone_common::metric;
 use ozone_common::supervisor::Supervisor;
 use ozone_macros::boxed_async;
+use ozone_telemetry::metric;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;

@@ -11,8 +11,8 @@ use nix::errno::Errno;
 use ozone_client::wire::om::Status;
 use ozone_client::{ClientError, Session};
 use ozone_common::clock::Clock;
-use ozone_common::metric;
 use ozone_macros::boxed_async;
+use ozone_telemetry::metric;
 use tokio::sync::{oneshot, watch};
 
 use self::late::CatchUp;

@@ -10,7 +10,7 @@ mod write;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use ozone_common::disk::TMP_SUFFIX;
+use ozone_disk::TMP_SUFFIX;
 use ozone_proto::backup::{BackupFile, BackupInfo, Manifest};
 use prost::Message;
 use tokio_util::sync::CancellationToken;

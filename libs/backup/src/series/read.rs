@@ -6,8 +6,8 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Component, Path, PathBuf};
 
-use ozone_common::disk::{Disk, RealDisk, link_or_copy};
-use ozone_common::version_file::{FILE_NAME, VersionFile};
+use ozone_disk::version_file::{FILE_NAME, VersionFile};
+use ozone_disk::{Disk, RealDisk, link_or_copy};
 use ozone_proto::backup::BackupFile;
 
 use super::{Backup, CHUNKS, CORRUPT, MANIFESTS, Series};

@@ -2,7 +2,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_proto::backup::Reason;
 use uuid::Uuid;
 

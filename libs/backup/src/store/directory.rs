@@ -5,8 +5,8 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use ozone_common::disk::{Disk, RealDisk, create_dir_durably, replace_file};
 use ozone_common::units::rounded_size;
+use ozone_disk::{Disk, RealDisk, create_dir_durably, replace_file};
 
 use super::Store;
 use crate::error::{BackupError, Result, at};

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use object_store::{ObjectStore, ObjectStoreExt};
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_s3_client::{S3Client, Settings, describe, error_code};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;

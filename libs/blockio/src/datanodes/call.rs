@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::topology::distance;
+use ozone_config::topology::distance;
 use ozone_proto::hdds::datanode::container_command_request_proto::Body;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply;
 use ozone_proto::hdds::datanode::{ContainerCommandRequestProto as Request, Type};

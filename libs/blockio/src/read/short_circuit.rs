@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ozone_common::disk::{DiskFile, RealDisk};
+use ozone_disk::{DiskFile, RealDisk};
 use ozone_model::UnitIndex;
 use ozone_proto::local::{OpenForRead, local_request::Body};
 use parking_lot::Mutex;

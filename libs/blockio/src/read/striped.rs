@@ -11,9 +11,9 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt, TryStreamExt};
-use ozone_common::metric;
 use ozone_model::{CellRange, Scheme, UnitIndex};
 use ozone_proto::hdds::datanode::{ChunkInfo, Result as Code};
+use ozone_telemetry::metric;
 
 use super::ranges;
 use super::replicas::{Failure, all_failed, read_replica, record_failure, refusal};

@@ -13,7 +13,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use dashmap::DashMap;
 use futures::future::join_all;
-use ozone_common::request::current_context;
 use ozone_common::waiting::Wait;
 use ozone_proto::hdds::datanode::container_command_response_proto::Body as Reply;
 use ozone_proto::hdds::datanode::{
@@ -22,6 +21,7 @@ use ozone_proto::hdds::datanode::{
 };
 use ozone_rpc::channel::Channels;
 use ozone_rpc::liveness::{Liveness, PROBE_AFTER};
+use ozone_telemetry::request::current_context;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::Instant;
 

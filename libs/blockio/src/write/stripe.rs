@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use ozone_common::checksum::crc32c;
-use ozone_common::disk::UNCACHED_WRITE_OFFSET;
+use ozone_disk::UNCACHED_WRITE_OFFSET;
 use ozone_model::{Scheme, UnitIndex};
 use ozone_proto::hdds::datanode::container_command_request_proto::Body;
 use ozone_proto::hdds::datanode::{

@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use ozone_common::disk::{RealDisk, link_or_copy};
+use ozone_disk::{RealDisk, link_or_copy};
 use rocksdb::{
     ColumnFamilyDescriptor, DBRawIteratorWithThreadMode, IngestExternalFileOptions, LogLevel,
     ReadOptions, SstFileWriter,

@@ -9,8 +9,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use ozone_common::disk::{Disk, RealDisk};
 use ozone_common::supervisor;
+use ozone_disk::{Disk, RealDisk};
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 use rocksdb::{ColumnFamily, FlushOptions, WriteBufferManager, properties};
 

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ozone_common::checksum::crc32c;
-use ozone_common::disk::{Disk, replace_file};
+use ozone_disk::{Disk, replace_file};
 use prost::Message;
 
 use super::{Adapter, Position, Shared};

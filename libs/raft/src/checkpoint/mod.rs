@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use ozone_common::disk::{Disk, Linker, OpenMode, create_dir_durably};
 use ozone_common::supervisor;
+use ozone_disk::{Disk, Linker, OpenMode, create_dir_durably};
 use sha2::{Digest, Sha256};
 use tonic::Status;
 use uuid::Uuid;

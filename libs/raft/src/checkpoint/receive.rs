@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::checksum::crc32c;
-use ozone_common::disk::{OpenMode, create_dir_durably, link_or_copy};
+use ozone_disk::{OpenMode, create_dir_durably, link_or_copy};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;

@@ -3,8 +3,8 @@
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use ozone_common::checksum::crc32c;
-use ozone_common::disk::OpenMode;
-use ozone_common::metric;
+use ozone_disk::OpenMode;
+use ozone_telemetry::metric;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};

@@ -125,7 +125,7 @@ mod tests {
     use openraft::EntryPayload;
     use openraft::storage::{IOFlushed, RaftLogStorage};
     use openraft::type_config::TypeConfigExt;
-    use ozone_common::disk::RealDisk;
+    use ozone_disk::RealDisk;
 
     use super::*;
     use crate::log::{Flushers, LogOptions};

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
-use ozone_common::disk::{Disk, create_dir_durably, replace_file};
+use ozone_disk::{Disk, create_dir_durably, replace_file};
 use uuid::Uuid;
 
 use super::{COMMITTED, FENCED, read_text};

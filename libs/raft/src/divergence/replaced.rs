@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use ozone_common::disk::Disk;
+use ozone_disk::Disk;
 
 /// Returns each `NAME.replaced-TIME` in `dirs` with its size in bytes. Skips unreadable directories. Blocks.
 pub fn replaced_copies(disk: &dyn Disk, dirs: &[PathBuf]) -> BTreeMap<PathBuf, u64> {

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use ozone_common::disk::Disk;
+use ozone_disk::Disk;
 use uuid::Uuid;
 
 use super::{FENCED, force_sole_member, read_text};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use ozone_common::metric;
+use ozone_telemetry::metric;
 use tokio::time::timeout;
 use uuid::Uuid;
 

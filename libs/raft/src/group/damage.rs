@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ozone_common::backoff::Backoff;
 use ozone_common::clock::tick;
-use ozone_common::disk::{Disk, replace_file};
+use ozone_disk::{Disk, replace_file};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 use tonic::Status;

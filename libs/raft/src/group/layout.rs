@@ -9,7 +9,7 @@ use futures::future::{BoxFuture, join_all};
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use ozone_common::supervisor;
-use ozone_common::version_file::VersionFile;
+use ozone_disk::version_file::VersionFile;
 
 use super::Group;
 use crate::{MemberInfo, RaftError, Result};

@@ -8,8 +8,8 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError as CoreError;
 use openraft::{Config, SnapshotPolicy, StorageHelper};
-use ozone_common::disk::create_dir_durably;
 use ozone_common::supervisor;
+use ozone_disk::create_dir_durably;
 use tokio::sync::watch;
 
 use super::consistency::LogAndState;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use ozone_common::clock::{TICK, tick};
-use ozone_common::disk::Disk;
 use ozone_common::sampler::Sampler;
+use ozone_disk::Disk;
 use ozone_proto::monitor::{DirectoryReport, MemberReport, ReplacedCopy, ReplicaReport, Timing};
 use tokio::time::{Instant, timeout};
 

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use ozone_common::disk::{Disk, replace_file};
+use ozone_disk::{Disk, replace_file};
 
 use crate::types::{LogId, Membership};
 

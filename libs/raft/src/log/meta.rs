@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 use ozone_common::checksum::crc32c;
-use ozone_common::disk::{Disk, replace_file};
+use ozone_disk::{Disk, replace_file};
 use uuid::Uuid;
 
 use crate::RaftError;

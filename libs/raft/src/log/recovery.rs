@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ozone_common::disk::{Disk, OpenMode, TMP_SUFFIX, create_dir_durably};
+use ozone_disk::{Disk, OpenMode, TMP_SUFFIX, create_dir_durably};
 
 use super::frame::{self, ALIGN, Salt};
 use super::meta::Meta;

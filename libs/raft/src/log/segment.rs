@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ozone_common::checksum::crc32c;
-use ozone_common::disk::DiskFile;
+use ozone_disk::DiskFile;
 use parking_lot::{Mutex, RwLock};
 
 use super::frame::{self, Salt, u32_at};

@@ -10,8 +10,8 @@ use futures::{Stream, stream};
 use openraft::entry::RaftPayload;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
-use ozone_common::disk::Disk;
 use ozone_common::supervisor;
+use ozone_disk::Disk;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 

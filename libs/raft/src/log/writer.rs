@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use ozone_common::disk::{Disk, DiskFile, OpenMode, TMP_SUFFIX};
-use ozone_common::metric;
+use ozone_disk::{Disk, DiskFile, OpenMode, TMP_SUFFIX};
+use ozone_telemetry::metric;
 use parking_lot::{Condvar, Mutex, RwLock};
 
 use super::frame::{self, Salt};

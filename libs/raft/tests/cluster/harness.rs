@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ozone_common::disk::{Disk, FaultyDisk, PowerCut, RealDisk};
+use ozone_disk::{Disk, FaultyDisk, PowerCut, RealDisk};
 use ozone_raft::{
     Group, GroupConfig, HostConfig, Peer, RaftError, RaftHost, RaftOptions, ServiceConfig,
     StateMachine,

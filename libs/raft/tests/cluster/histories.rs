@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use ozone_common::disk::{Disk, RealDisk, keep_copy};
+use ozone_disk::{Disk, RealDisk, keep_copy};
 use ozone_raft::{RaftError, RaftOptions, StateMachine, force_sole_member, replaced_copies};
 
 use crate::harness::{Cluster, TIMEOUT, eventually};

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use harness::{Cluster, TIMEOUT, eventually, group_id, listen};
-use ozone_common::disk::{FaultyDisk, RealDisk};
+use ozone_disk::{FaultyDisk, RealDisk};
 use ozone_raft::{
     CloseMode, Group, GroupConfig, HostConfig, MAX_COMMAND_BYTES, Peer, RaftError, RaftHost,
     RaftOptions,

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use ozone_common::disk::Disk;
+use ozone_disk::Disk;
 use ozone_raft::RaftOptions;
 
 use crate::harness::{Cluster, eventually, group_id};

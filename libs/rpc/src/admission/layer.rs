@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame};
-use ozone_common::admission::counted;
+use ozone_admission::counted;
 use ozone_proto::RequestShape;
 use tonic::Status;
 use tonic::body::Body;

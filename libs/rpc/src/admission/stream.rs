@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ozone_common::admission::{Admission, Permit};
+use ozone_admission::{Admission, Permit};
 use tonic::Status;
 
 use super::{Charge, Connection, SMALL_CALL, busy, pool};

@@ -9,10 +9,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ozone_common::config::public::has_web_tls;
-use ozone_common::config::{Config, ConfigError};
-use ozone_common::http::TLS_KEY;
 use ozone_common::net::{BoxStream, Net, NetListener};
+use ozone_config::public::TLS_KEY;
+use ozone_config::public::has_web_tls;
+use ozone_config::{Config, ConfigError};
 use ozone_macros::boxed_async;
 use rustls::ServerConfig;
 use tokio_rustls::TlsAcceptor;

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
 use http::request::Builder;
 use http::{Request, StatusCode, Uri};
-use ozone_common::audit::shortened;
 use ozone_proto::sign_in::{AuthorizationCode, Issuer, Published};
+use ozone_telemetry::audit::shortened;
 use serde_json::Value;
 
 use super::token;

@@ -3,7 +3,7 @@
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{Jwk, JwkSet, PublicKeyUse};
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, Validation, dangerous};
-use ozone_common::audit::shortened;
+use ozone_telemetry::audit::shortened;
 use serde_json::{Value, json};
 
 use super::signatures;

@@ -3,7 +3,7 @@
 pub mod digest_md5;
 pub mod gssapi;
 
-use ozone_common::config::{Config, ConfigError};
+use ozone_config::{Config, ConfigError};
 
 use crate::kerberos::KerberosError;
 

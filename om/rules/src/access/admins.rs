@@ -1,7 +1,7 @@
 //! The administrators of the cluster.
 
 use ozone_common::caller::Caller;
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_proto::om::Standing;
 use ozone_proto::scm::Setting;
 use ozone_security::identity::SUPERUSER;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use ozone_common::version_file::NodeType;
+use ozone_disk::version_file::NodeType;
 use ozone_proto::om::LeaderContext;
 
 /// A version of the OM's formats. Each command carries the version whose rules apply it.

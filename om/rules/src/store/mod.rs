@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use ozone_common::disk::RealDisk;
+use ozone_disk::RealDisk;
 use ozone_kv::{
     Batch, Db, DbOptions, Generation, KeyCodec, Op, Overlay, ReadCache, Row, RowCache, RowSource,
     Snapshot, TableSpec, finish_swap,

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use ozone_backup::{EpochRequest, ServerDirs};
-use ozone_common::config::Config;
-use ozone_common::disk::Disk;
-use ozone_common::version_file::{FILE_NAME, NodeType, VersionFile};
+use ozone_config::Config;
+use ozone_disk::Disk;
+use ozone_disk::version_file::{FILE_NAME, NodeType, VersionFile};
 use ozone_proto::om::OmRequest;
 use prost::Message;
 use uuid::Uuid;
@@ -227,7 +227,7 @@ impl StorageDirs {
 
 #[cfg(test)]
 mod tests {
-    use ozone_common::disk::RealDisk;
+    use ozone_disk::RealDisk;
 
     use super::*;
 

@@ -4,9 +4,9 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
-use ozone_common::metric;
 use ozone_model::grants::PAGE_LEASE;
 use ozone_proto::namespace::SessionRow;
+use ozone_telemetry::metric;
 use tokio::sync::watch;
 
 use super::LEASE_DURATION;

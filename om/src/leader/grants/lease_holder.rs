@@ -8,9 +8,9 @@
 use std::time::Duration;
 
 use ozone_common::clock::Clock;
-use ozone_common::metric;
 use ozone_model::grants::PAGE_LEASE;
 use ozone_proto::namespace::{Change, Recall};
+use ozone_telemetry::metric;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 

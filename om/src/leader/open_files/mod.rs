@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dashmap::DashMap;
-use ozone_common::metric::{LATENCY_BOUNDS, MOUNT_CALLS};
 use ozone_model::grants::{MAX_RECOVERED_PATH_BYTES, MAX_RECOVERED_PATHS};
 use ozone_proto::namespace::{DirRef, InodeRef, MountCounts, RecoveredFiles};
+use ozone_telemetry::metric::{LATENCY_BOUNDS, MOUNT_CALLS};
 use parking_lot::Mutex;
 
 use crate::state::namespace::unlink::{MAX_GUESSED_HOLDERS, UNKNOWN_HOLDERS};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ozone_common::config::HostPort;
+use ozone_config::HostPort;
 use ozone_proto::hdds::NodeType;
 use ozone_proto::om::{
     FinalizeLayoutRequest, FinalizeLayoutResponse, OmRoleInfo, RemoveOmRequest, RemoveOmResponse,

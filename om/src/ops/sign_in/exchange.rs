@@ -1,6 +1,5 @@
 //! SignIn: exchanges a token, or the code of a browser, for a temporary key.
 
-use ozone_common::audit::shortened;
 use ozone_model::KeyKind;
 use ozone_proto::namespace::{HeldRule, IssuerLink, S3SecretRow, UserRow};
 use ozone_proto::om::Status;
@@ -12,6 +11,7 @@ use ozone_proto::sign_in::{
 use ozone_security::digest;
 use ozone_security::oidc::calls;
 use ozone_security::oidc::token::{self, TokenError};
+use ozone_telemetry::audit::shortened;
 use prost::Message;
 use serde_json::Value;
 

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_proto::encryption::{KmsEnvelope, MasterKeySource, NamedKey, WrappingKey};
 use ozone_proto::om::Status;
 use ozone_security::data_keys::{DataKeys, KEY_LEN};

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_common::config::Config;
 use ozone_common::worker::{Next, WorkError, Worker};
+use ozone_config::Config;
 use ozone_kv::Keys;
 use ozone_macros::boxed_async;
 use ozone_om_schema::NamedKeyId;

@@ -1,6 +1,5 @@
 //! Calls SCM's leader, with failover, and refuses an SCM of another cluster.
 
-use ozone_common::request::current_context;
 use ozone_proto::hdds::block::scm_block_location_protocol_service_client::ScmBlockLocationProtocolServiceClient;
 use ozone_proto::hdds::block::scm_block_location_request::Body;
 use ozone_proto::hdds::block::scm_block_location_response::Body as Reply;
@@ -13,6 +12,7 @@ use ozone_proto::scm::{ClusterSettings, GetMembersRequest, GetMembersResponse};
 use ozone_rpc::channel::ChannelError;
 use ozone_rpc::failover::{Classify, FailoverError, Verdict};
 use ozone_rpc::trust::describe;
+use ozone_telemetry::request::current_context;
 
 use super::{Blocks, unexpected};
 use crate::error::{OmError, Result};

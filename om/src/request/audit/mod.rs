@@ -4,12 +4,12 @@ mod paths;
 
 use std::sync::Arc;
 
-use ozone_common::audit::{AuditLog, Event, shortened};
 use ozone_proto::namespace::batch_part::Change as Part;
 use ozone_proto::namespace::{BatchRequest, BatchResponse};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
+use ozone_telemetry::audit::{AuditLog, Event, shortened};
 use serde_json::json;
 
 use self::paths::{Named, Paths};
@@ -126,7 +126,7 @@ impl Entry {
                 user
             }
         };
-        let id = ozone_common::request::split(request.trace_id()).0;
+        let id = ozone_telemetry::request::split(request.trace_id()).0;
         let mut params = json!({ "targets": [], "requestId": shortened(id) });
         if let Peer::Hadoop {
             real_user: Some(real),

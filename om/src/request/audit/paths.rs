@@ -6,8 +6,8 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use ozone_common::audit::shortened;
 use ozone_proto::namespace::{DirRef, InodeRef};
+use ozone_telemetry::audit::shortened;
 
 use crate::error::{Result, unless_refused};
 use crate::state::limits::{MAX_DEPTH, MAX_ITEMS_READ};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ozone_common::caller::user_id;
 use ozone_common::clock::SystemClock;
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_proto::namespace::batch_part::Change as Part;
 use ozone_proto::namespace::{BatchPart, BatchRequest, CommitRequest, CreateRequest, InodeKind};
 use ozone_proto::om::om_request::Body;

@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use ozone_common::metric;
-use ozone_common::request::proceed;
 use ozone_proto::om::{OmRequest, OmResponse, Status, Type};
+use ozone_telemetry::metric;
+use ozone_telemetry::request::proceed;
 
 use crate::error::Result;
 use crate::replica::Replica;

@@ -4,10 +4,10 @@
 //! wrong, so the command carries a digest of it. On a mismatch apply has no effect and returns the actual list, and the
 //! leader starts again. Commands therefore need no locks, and still share writes of the log.
 
-use ozone_common::metric;
 use ozone_model::grants::SNAPSHOT_NAMES;
 use ozone_proto::namespace::Change;
 use ozone_proto::om::{OmRequest, OmResponse};
+use ozone_telemetry::metric;
 
 use crate::error::Result;
 use crate::leader::grants::{AccessGuard, Author, Revocation};

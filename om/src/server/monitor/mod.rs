@@ -12,10 +12,9 @@ use std::time::Duration;
 
 use futures::future::OptionFuture;
 use ozone_backup::{Admission, Backups};
-use ozone_common::audit::{AuditLog, Event, Pending};
 use ozone_common::sampler::Sampler;
-use ozone_common::topology;
-use ozone_common::version_file::VersionFile;
+use ozone_config::topology;
+use ozone_disk::version_file::VersionFile;
 use ozone_proto::backup::CreateRequest;
 use ozone_proto::monitor::load_row::Source;
 use ozone_proto::monitor::om_monitor_service_server::{OmMonitorService, OmMonitorServiceServer};
@@ -32,6 +31,7 @@ use ozone_security::identity::{Role, SUPERUSER};
 use ozone_security::networks::Networks;
 use ozone_security::settings::tls_enabled;
 use ozone_security::tls::Transport;
+use ozone_telemetry::audit::{AuditLog, Event, Pending};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 

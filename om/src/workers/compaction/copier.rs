@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_blockio::Datanodes;
-use ozone_common::{metric, supervisor};
+use ozone_common::supervisor;
 use ozone_model::StoragePolicy;
 use ozone_proto::hdds::block::Purpose;
 use ozone_proto::namespace::{BlockLocation, BlockSource, ReleaseBlocksRequest, Urgency};
 use ozone_proto::om::om_request::Body;
+use ozone_telemetry::metric;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;

@@ -13,7 +13,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use ozone_common::ids::BlockId;
-use ozone_common::{metric, supervisor};
+use ozone_common::supervisor;
 use ozone_model::{DiskClass, Redundancy, Scheme, StoragePolicy};
 use ozone_proto::hdds::block::Purpose;
 use ozone_proto::namespace::extent::Source;
@@ -21,6 +21,7 @@ use ozone_proto::namespace::{
     BlockLocation, BlockSource, Extent, SettleCompactionRequest, Urgency,
 };
 use ozone_proto::om::om_request::Body;
+use ozone_telemetry::metric;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;

@@ -8,7 +8,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use ozone_blockio::{BlockConfig, Datanodes, block_replicas};
 use ozone_common::ids::BlockId;
-use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_kv::Keys;
 use ozone_macros::boxed_async;
@@ -17,6 +16,7 @@ use ozone_proto::hdds::block::Purpose;
 use ozone_proto::hdds::datanode::BlockData;
 use ozone_proto::namespace::{SettleCompactionRequest, SurveyedBlock, Urgency};
 use ozone_rpc::channel::Channels;
+use ozone_telemetry::metric;
 use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 

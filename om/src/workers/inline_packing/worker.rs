@@ -9,7 +9,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use ozone_blockio::{BlockConfig, Datanodes};
 use ozone_common::backoff::Backoff;
-use ozone_common::metric;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_macros::boxed_async;
 use ozone_model::StoragePolicy;
@@ -18,6 +17,7 @@ use ozone_proto::namespace::PackInlineRequest;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 use ozone_rpc::channel::Channels;
+use ozone_telemetry::metric;
 
 use crate::error::Result;
 use crate::ops::operation::Proposer;

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ozone_common::backoff::Backoff;
-use ozone_common::metric;
 use ozone_om_schema::{DeliveryKey, WebhookKey};
 use ozone_proto::om::Standing;
 use ozone_proto::webhook::{Author, Cursor, WebhookRow};
 use ozone_security::digest;
 use ozone_security::identity::SUPERUSER;
 use ozone_security::webhook::Receiver;
+use ozone_telemetry::metric;
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, Semaphore};
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use ozone_common::disk::{Disk, RealDisk};
+use ozone_disk::{Disk, RealDisk};
 use ozone_kv::Keys;
 use ozone_om::state::namespace;
 use ozone_om::store::checkpoints::{self, Defragmenter, Outcome};

@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-use ozone_common::audit::{AuditLog, Event, shortened};
 use ozone_proto::scm::{
     CertificateList, GetTrustListRequest, GetTrustListResponse, RenewCertificateRequest,
     RevokeOmRequest, SignCertificateResponse,
@@ -13,6 +12,7 @@ use ozone_security::digest;
 use ozone_security::hosts::new_hosts;
 use ozone_security::identity::Role;
 use ozone_security::summary::Summary;
+use ozone_telemetry::audit::{AuditLog, Event, shortened};
 use prost::Message;
 use serde_json::{Value, json};
 use tonic::{Code, Request, Status};

@@ -2,12 +2,12 @@
 
 use std::net::IpAddr;
 
-use ozone_common::audit::{AuditLog, Event, shortened};
 use ozone_proto::scm::{CreateJoinTokenRequest, RedeemJoinTokenRequest, SignCertificateResponse};
 use ozone_security::digest;
 use ozone_security::identity::{Role, Subject};
 use ozone_security::join::{bound_host, token_name};
 use ozone_security::signer::SecurityClient;
+use ozone_telemetry::audit::{AuditLog, Event, shortened};
 use serde_json::json;
 use tonic::{Code, Request, Status};
 

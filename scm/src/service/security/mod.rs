@@ -6,7 +6,6 @@ mod join;
 
 use std::sync::Arc;
 
-use ozone_common::audit::AuditLog;
 use ozone_common::clock::Clock;
 use ozone_common::rng::Rng;
 use ozone_proto::scm::scm_peer_service_server::ScmPeerService;
@@ -24,6 +23,7 @@ use ozone_security::hosts::{find_unproven_host, new_hosts};
 use ozone_security::identity::{Role, Subject};
 use ozone_security::settings::JOIN_FILE;
 use ozone_security::tls::Transport;
+use ozone_telemetry::audit::AuditLog;
 use tonic::{Request, Response, Status};
 
 use super::{require, status};

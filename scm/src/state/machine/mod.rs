@@ -6,13 +6,13 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use ozone_common::disk::RealDisk;
-use ozone_common::metric;
+use ozone_disk::RealDisk;
 use ozone_kv::{
     CorruptionAlarm, Db, DbOptions, Machine, Overlay, ReadView, Verifier, WriteTarget, finish_swap,
     swap_in,
 };
 use ozone_raft::{ApplyBatch, StateMachine, StateMachineError, TableChecksum};
+use ozone_telemetry::metric;
 use prost::Message;
 
 use crate::lock::{Mutex, MutexGuard, Rank, ReadGuard, RwLock};

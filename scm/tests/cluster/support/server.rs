@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::clock::{Clock, SystemClock};
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_scm::{ScmOptions, ScmServer};
 use tonic::transport::Channel;
 

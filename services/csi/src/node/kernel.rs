@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use ozone_common::mount_table::{self, Mounted};
+use ozone_disk::mount_table::{self, Mounted};
 
 use crate::error::{CsiError, Result, required};
 

@@ -10,8 +10,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ozone_common::disk::{RealDisk, create_dir_durably, replace_file};
 use ozone_common::supervisor;
+use ozone_disk::{RealDisk, create_dir_durably, replace_file};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 

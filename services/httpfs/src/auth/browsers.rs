@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use http::{HeaderMap, header};
-use ozone_common::config::HostPort;
+use ozone_config::HostPort;
 
 use crate::error::{Exception, Result};
 

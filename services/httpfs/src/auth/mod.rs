@@ -14,10 +14,10 @@ use ozone_client::proto::DelegationToken;
 use ozone_client::proto::RequestFacts;
 use ozone_client::{Claims, Client};
 use ozone_common::caller::{Caller, LookupError};
-use ozone_common::config::Config;
-use ozone_common::config::public::has_web_tls;
-use ozone_common::gateway::StartError;
-use ozone_common::http::TLS_KEY;
+use ozone_config::Config;
+use ozone_config::public::TLS_KEY;
+use ozone_config::public::has_web_tls;
+use ozone_gateway::StartError;
 
 use self::cookie::Cookies;
 use crate::error::{Exception, RemoteError, Result};

@@ -6,7 +6,7 @@ use axum::body::Body;
 use http::{StatusCode, header};
 use http_body_util::BodyExt;
 use ozone_client::ofs::{CrcKind, LocatedRange, NewFile, OfsError, OutputStream};
-use ozone_common::gateway::{BODY_TIMEOUT, Download, DownloadError};
+use ozone_gateway::{BODY_TIMEOUT, Download, DownloadError};
 use serde_json::{Value, json};
 use tokio_stream::wrappers::ReceiverStream;
 

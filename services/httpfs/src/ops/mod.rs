@@ -10,7 +10,7 @@ mod usage;
 
 use futures::future::BoxFuture;
 use http::Method;
-use ozone_common::gateway::Work;
+use ozone_gateway::Work;
 
 pub(crate) use self::names::NoEffect;
 pub(crate) use self::usage::defaults_of;

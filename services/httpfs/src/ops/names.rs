@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures::stream::{self, Stream, TryStreamExt};
 use ozone_client::ofs::{FileStatus, Kind, Level, Listing, OfsError, Trash};
-use ozone_common::gateway::Ticket;
-use ozone_common::metric;
+use ozone_gateway::Ticket;
+use ozone_telemetry::metric;
 use serde_json::{Value, json};
 
 use crate::call::Call;

@@ -3,7 +3,7 @@
 use ozone_client::model::Redundancy;
 use ozone_client::namespace::ROOT;
 use ozone_client::objects::{KeyName, QuotaChange};
-use ozone_common::config::{Config, ConfigError};
+use ozone_config::{Config, ConfigError};
 use serde_json::{Value, json};
 
 use crate::call::Call;

@@ -6,14 +6,14 @@ use axum::body::Bytes;
 use ozone_client::objects::{BucketName, KeyName, NewBucket, NewSnapshot, QuotaChange};
 use ozone_client::ofs::{OfsPath, Trash, TrashOutcome};
 use ozone_client::{Client, Ofs};
-use ozone_common::audit::{Event, shortened};
-use ozone_common::request::begin_traced;
 use ozone_proto::hdds::NodeOperationalState;
 use ozone_proto::om::CreateS3KeyRequest;
 use ozone_proto::scm::{
     SetOperationalStateRequest, SetReplicationManagerRequest, SetSafeModeRequest,
     StopBalancerRequest,
 };
+use ozone_telemetry::audit::{Event, shortened};
+use ozone_telemetry::request::begin_traced;
 use serde_json::json;
 
 use super::replies::Empty;

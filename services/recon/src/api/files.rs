@@ -8,8 +8,8 @@ use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt, TryStreamExt};
 use ozone_client::objects::{KeyName, NewKey};
 use ozone_client::{FileReader, Objects};
-use ozone_common::request::{begin_traced, carry};
 use ozone_proto::om::KeyInfo;
+use ozone_telemetry::request::{begin_traced, carry};
 use tokio_util::io::StreamReader;
 
 use super::browse::in_snapshot;

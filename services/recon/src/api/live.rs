@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::StreamExt;
-use ozone_common::http::fetch;
-use ozone_common::trace::{self, Span};
+use ozone_http::fetch;
+use ozone_telemetry::trace::{self, Span};
 
 use super::replies::live::{Activity, Mount, Role, Server, SlowRequest, Traces, Waiter};
 use super::{ApiError, Call, Result};

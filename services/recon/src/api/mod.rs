@@ -35,7 +35,7 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use ozone_client::Client;
 use ozone_client::objects::KeyName;
-use ozone_common::http::query;
+use ozone_http::query;
 use ozone_proto::scm::scm_admin_service_client::ScmAdminServiceClient;
 use serde::de::DeserializeOwned;
 use tonic::transport::Channel;

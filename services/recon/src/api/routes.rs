@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ozone_common::request;
+use ozone_telemetry::request;
 use serde::Serialize;
 use utoipa::ToSchema;
 

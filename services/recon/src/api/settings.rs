@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ozone_common::config::{KEYS, cluster, keys};
+use ozone_config::{KEYS, cluster, keys};
 use ozone_proto::scm::{ChangeSettingsRequest, GetSettingsRequest, Setting};
 
 use super::replies::settings::{SettingChange, SettingInfo, Settings};

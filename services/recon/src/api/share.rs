@@ -6,8 +6,8 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::{HeaderValue, Uri, header};
 use axum::response::Response;
-use ozone_common::http::query;
-use ozone_common::request::begin_traced;
+use ozone_http::query;
+use ozone_telemetry::request::begin_traced;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::replies::actions::ShareLink;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::body::Bytes;
+use ozone_admission::{Limits, Permit};
 use ozone_client::Objects;
 use ozone_client::objects::{DeletedFilter, DeletedListing, KeyName};
-use ozone_common::admission::{Limits, Permit};
 use ozone_proto::undelete::{DeletedEntry, Progress};
 
 use super::browse::directory_prefix;

@@ -10,7 +10,7 @@ mod usage;
 
 use std::collections::BTreeMap;
 
-use ozone_common::metric::{self, Page};
+use ozone_telemetry::metric::{self, Page};
 
 pub(crate) use self::quotas::add_quotas;
 pub(crate) use self::targets::targets;

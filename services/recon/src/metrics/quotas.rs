@@ -2,10 +2,10 @@
 
 use std::cmp::Reverse;
 
-use ozone_common::metric::{self, Page};
 use ozone_om_schema::DIRECTORY_ID;
 use ozone_proto::monitor::UsageReport;
 use ozone_proto::namespace::{Amount, Quota};
+use ozone_telemetry::metric::{self, Page};
 
 use super::usage::add_amounts;
 use crate::namespace_copy::{Node, Result, View};

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use ozone_common::metric::{self, Page};
 use ozone_proto::scm::ServiceState;
+use ozone_telemetry::metric::{self, Page};
 
 use crate::cluster::Observation;
 use crate::hosts::{self, host_of};

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use ozone_common::config::{Config, ConfigError, HostPort, om_nodes, scm_nodes};
+use ozone_config::{Config, ConfigError, HostPort, om_nodes, scm_nodes};
 use ozone_proto::address::HTTP_PORT;
 use ozone_proto::scm::HostedService;
 

@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_proto::monitor::{GetMetricsResponse, LeaderReport, QuotaReport, UsageReport};
 use ozone_proto::scm::{HostInfo, HostedService, ScmReport, ServiceReport};
 

@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use ozone_common::metric::{self, MOUNT_CALLS, Page};
 use ozone_proto::monitor::{GetMetricsRequest, GetMetricsResponse, MountMetrics, UsageReport};
+use ozone_telemetry::metric::{self, MOUNT_CALLS, Page};
 use tokio::time::timeout;
 
 use crate::cluster::{Load, Observation, Probe, SourceRate};

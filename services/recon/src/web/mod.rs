@@ -19,11 +19,11 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use ozone_common::admission::Admission;
-use ozone_common::audit::AuditLog;
-use ozone_common::config::{Config, HostPort};
-use ozone_common::http::Peer;
+use ozone_admission::Admission;
+use ozone_config::{Config, HostPort};
+use ozone_http::Peer;
 use ozone_security::origin::Proxies;
+use ozone_telemetry::audit::AuditLog;
 
 pub(crate) use self::key_cache::KeyCache;
 pub(crate) use self::oidc::Flows;

@@ -6,8 +6,8 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use ozone_common::http::{json_response, metrics_response};
-use ozone_common::metric;
+use ozone_http::{json_response, metrics_response};
+use ozone_telemetry::metric;
 use serde_json::{Value, json};
 
 use super::{App, Visitor};

@@ -13,10 +13,10 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum_extra::extract::cookie::{Cookie, CookieJar, SameSite};
 use base64::Engine;
-use ozone_common::audit::Event;
 use ozone_common::caller::Caller;
 use ozone_model::{KeyKind, sign_outs};
 use ozone_proto::monitor::{StandingRequest, StandingResponse};
+use ozone_telemetry::audit::Event;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -239,7 +239,7 @@ pub(super) async fn audited(
     wrong: &str,
     check: impl Future<Output = Result<Option<User>>>,
 ) -> Result<User> {
-    let user = ozone_common::audit::shortened(access_key);
+    let user = ozone_telemetry::audit::shortened(access_key);
     let event = Event {
         user,
         ip: None,

@@ -5,7 +5,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ozone_common::audit::shortened;
+use ozone_telemetry::audit::shortened;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use http::HeaderMap;
+use ozone_admission::Limits;
 use ozone_client::authentication::Origin;
 use ozone_client::model::KeyKind;
 use ozone_client::wire::om::LookupS3SecretResponse;
 use ozone_client::{Claims, Client, Objects};
-use ozone_common::admission::{self, Limits};
 use ozone_common::caller::Caller;
 use parking_lot::Mutex;
 use s3s::auth::{Credentials, S3Auth, SecretKey};
@@ -37,7 +37,7 @@ const FIRST_LOOKUPS: Limits = Limits {
 pub(crate) struct Users {
     gateway_client: Client,
     cached: Arc<Mutex<HashMap<String, Arc<User>>>>,
-    first_lookups: admission::Admission,
+    first_lookups: ozone_admission::Admission,
 }
 
 struct User {
@@ -53,7 +53,7 @@ impl Users {
         Self {
             gateway_client,
             cached: Arc::default(),
-            first_lookups: admission::Admission::new("gateway_keys", FIRST_LOOKUPS),
+            first_lookups: ozone_admission::Admission::new("gateway_keys", FIRST_LOOKUPS),
         }
     }
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ozone_client::FileReader;
-use ozone_common::gateway::{Download, DownloadError, Memory};
+use ozone_gateway::{Download, DownloadError, Memory};
 use s3s::dto::StreamingBlob;
 use s3s::{Body, S3ErrorCode, S3Result};
 use tokio_stream::wrappers::ReceiverStream;

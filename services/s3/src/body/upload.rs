@@ -9,7 +9,7 @@ use http::HeaderMap;
 use ozone_client::objects::Upload;
 use ozone_client::proto::ObjectChecksum;
 use ozone_client::proto::object_checksum::Algorithm;
-use ozone_common::gateway::{BODY_TIMEOUT, UploadReservation};
+use ozone_gateway::{BODY_TIMEOUT, UploadReservation};
 use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::StreamingBlob;
 use s3s::{S3Error, S3ErrorCode, S3Result, TrailingHeaders, s3_error};

@@ -13,7 +13,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
-use ozone_common::gateway::BODY_TIMEOUT;
+use ozone_gateway::BODY_TIMEOUT;
 use s3s::auth::{Credentials, S3Auth};
 use s3s::dto::{PostResponse, Tagging};
 use s3s::xml::{Deserialize, Deserializer, Serialize};

@@ -10,7 +10,7 @@ use futures::FutureExt;
 use ozone_client::objects::KeyName;
 use ozone_client::wire::om::Status;
 use ozone_client::{Claims, ClientError, Objects};
-use ozone_common::request;
+use ozone_telemetry::request;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 

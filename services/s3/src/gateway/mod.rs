@@ -4,10 +4,10 @@ pub(crate) mod deletions;
 pub(crate) mod query_params;
 mod settings;
 
+use ozone_admission::Admission;
 use ozone_client::Objects;
 use ozone_client::wire::om::BucketLayoutProto;
-use ozone_common::admission::Admission;
-use ozone_common::gateway::Memory;
+use ozone_gateway::Memory;
 use s3s::{S3Request, S3Response, S3Result};
 
 use crate::auth::users::Users;

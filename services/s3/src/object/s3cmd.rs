@@ -9,7 +9,7 @@ use http::header::{ACCEPT_ENCODING, USER_AGENT};
 use ozone_client::FileReader;
 use ozone_client::wire::hdds::KeyValue;
 use ozone_client::wire::om::KeyInfo;
-use ozone_common::gateway::Memory;
+use ozone_gateway::Memory;
 use s3s::crypto::{Checksum as _, Md5};
 use s3s::{S3Error, S3ErrorCode, S3Result};
 

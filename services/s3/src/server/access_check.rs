@@ -1,7 +1,7 @@
 //! The checks between the verification of the signature and the parsing of the request.
 
 use http::{Extensions, Uri};
-use ozone_common::gateway::{Ticket, Work};
+use ozone_gateway::{Ticket, Work};
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::dto::{PutObjectInput, UploadPartInput};
 use s3s::{S3Request, S3Result};

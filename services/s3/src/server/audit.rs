@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use http::Response;
 use http::request::Parts;
-use ozone_common::audit::{AuditLog, Event, Pending, shortened};
+use ozone_telemetry::audit::{AuditLog, Event, Pending, shortened};
 use serde_json::json;
 
 use crate::http::uri::{parameters, unescape};
@@ -56,7 +56,7 @@ impl Audit {
             params: json!({
                 "path": shortened(&unescape(request.uri.path())),
                 "parameters": shortened(&names.join("&")),
-                "requestId": ozone_common::request::current_id(),
+                "requestId": ozone_telemetry::request::current_id(),
             }),
             failure: None,
         })

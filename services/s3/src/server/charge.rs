@@ -4,8 +4,8 @@ use std::sync::{Arc, OnceLock};
 
 use http::header::ACCEPT_RANGES;
 use http::{Extensions, Method, Response};
-use ozone_common::admission::counted;
-use ozone_common::gateway::{Memory, Reservation};
+use ozone_admission::counted;
+use ozone_gateway::{Memory, Reservation};
 use s3s::Body;
 
 use crate::error::{add_error_details, slow_down};

@@ -17,17 +17,17 @@ use std::time::Instant;
 use futures::future::BoxFuture;
 use http::{HeaderValue, Request, Response};
 use hyper::body::{Body as _, Incoming};
+use ozone_admission::Admission;
 use ozone_client::Client;
 use ozone_client::authentication::{Origin, Proxies};
 use ozone_client::wire::om::BucketLayoutProto;
-use ozone_common::admission::Admission;
-use ozone_common::audit::AuditLog;
-use ozone_common::config::Config;
-use ozone_common::gateway::{
+use ozone_common::net::Net;
+use ozone_config::Config;
+use ozone_gateway::{
     Listener, Memory, NoResponse, RequestBody, ResponsePending, Server, StartError,
 };
-use ozone_common::net::Net;
-use ozone_common::request;
+use ozone_telemetry::audit::AuditLog;
+use ozone_telemetry::request;
 use s3s::{Body, S3Error};
 
 use crate::auth::signature;

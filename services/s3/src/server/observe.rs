@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http::{Extensions, StatusCode};
 use hyper::body::{Body, Frame, SizeHint};
 use metrics::Counter;
-use ozone_common::metric;
+use ozone_telemetry::metric;
 
 /// A long transfer is counted in steps of this size.
 const STEP_BYTES: u64 = 1 << 20;

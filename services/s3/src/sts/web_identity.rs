@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode, header};
+use ozone_admission::Limits;
 use ozone_client::authentication::Origin;
 use ozone_client::wire::OWN_ROLE;
 use ozone_client::wire::om::S3Key;
 use ozone_client::wire::sign_in::SignInRequest;
 use ozone_client::wire::sign_in::sign_in_request::Proof;
-use ozone_common::admission::Limits;
 use s3s::{Body, S3Result};
 use serde_json::json;
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ozone_client::wire::om::BucketLayoutProto;
-use ozone_common::config::Config;
+use ozone_config::Config;
 
 use self::mount::Mount;
 use self::program::Program;

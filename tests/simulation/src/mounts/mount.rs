@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use ozone_client::{Client, ClientConfig};
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_fs::{MountError, MountOptions};
 use tokio::sync::oneshot;
 

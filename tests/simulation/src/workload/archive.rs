@@ -12,7 +12,7 @@ use ozone_backup::{Backup, Location, Series};
 use ozone_client::objects::{BucketName, KeyName, NewKey, NewSnapshot, Page};
 use ozone_client::wire::om::{BucketArgs, BucketLayoutProto};
 use ozone_client::{Client, Result};
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_model::Redundancy;
 use ozone_proto::backup::backup_service_client::BackupServiceClient;
 use ozone_proto::backup::{CreateRequest, Reason};

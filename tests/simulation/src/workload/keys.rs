@@ -13,7 +13,7 @@ use ozone_client::proto::{AllocateBlocksRequest, CommitRequest, InodeRef, WriteM
 use ozone_client::wire::om::BucketLayoutProto::{FileSystemOptimized, ObjectStore};
 use ozone_client::wire::om::Status;
 use ozone_client::{Client, ClientError, Result, inline_extents};
-use ozone_common::config::Config;
+use ozone_config::Config;
 use tokio::time::sleep;
 
 use super::is_transient;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ozone_client::{ClientError, Result};
-use ozone_common::config::Config;
+use ozone_config::Config;
 use tokio::time::sleep;
 
 use self::archive::Archive;

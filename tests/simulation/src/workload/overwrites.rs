@@ -9,7 +9,7 @@ use ozone_client::objects::{KeyName, NewKey};
 use ozone_client::proto::{CommitRequest, InodeRef};
 use ozone_client::wire::om::BucketLayoutProto;
 use ozone_client::{Client, Result};
-use ozone_common::config::Config;
+use ozone_config::Config;
 use tokio::time::sleep;
 
 use super::register::{Register, unique_bytes};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ozone_client::wire::om::{FinalizeLayoutRequest, om_request::Body};
 use ozone_client::{Client, ClientConfig};
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_proto::hdds::DatanodeDetailsProto;
 use ozone_proto::scm::RegisterRequest;
 use ozone_proto::scm::scm_datanode_service_client::ScmDatanodeServiceClient;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ozone_client::objects::KeyName;
 use ozone_client::ofs::{Ofs, OfsError, OfsPath, Trash, TrashOutcome};
-use ozone_common::trash;
+use ozone_config::trash;
 
 use super::VersionTarget;
 use crate::error::{CliError, Result};

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use ozone_blockio::extents::parts;
 use ozone_common::checksum::Checksums;
-use ozone_common::metric;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{BlockSource, Extent};
 use ozone_proto::virtual_block::MapPage;
+use ozone_telemetry::metric;
 
 use super::layout::{Layout, PlannedChunk};
 use super::reader::{Attempt, Reader};

@@ -71,7 +71,7 @@ pub(crate) async fn write_chunk(call: Call, request: WriteChunkRequestProto) -> 
         0
     };
     let write = move |turn| {
-        ozone_common::request::carry(Box::pin(async move {
+        ozone_telemetry::request::carry(Box::pin(async move {
             check_stored(&ops::write_chunk::run(&call, request, turn).await?, needed)
         }))
     };

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-use ozone_common::disk::aligned_copy;
+use ozone_disk::aligned_copy;
 
 /// Writes below this size are appended to the preceding piece, even if that needs a reallocation.
 const SMALL_WRITE: usize = 64 << 10;

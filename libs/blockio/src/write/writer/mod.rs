@@ -18,7 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use ozone_common::disk::UNCACHED_WRITE_OFFSET;
+use ozone_disk::UNCACHED_WRITE_OFFSET;
 use ozone_model::Scheme;
 use ozone_proto::namespace::{BlockSource, Extent, Secret, extent::Source};
 use tokio::time::Instant;

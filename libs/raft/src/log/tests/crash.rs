@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ozone_common::disk::{FaultyDisk, OpenMode, PowerCut};
+use ozone_disk::{FaultyDisk, OpenMode, PowerCut};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

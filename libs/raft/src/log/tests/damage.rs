@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::FileExt;
 
-use ozone_common::disk::FaultyDisk;
+use ozone_disk::FaultyDisk;
 
 use super::*;
 use crate::log::segment::FILE_HEADER;

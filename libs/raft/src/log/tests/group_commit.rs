@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ozone_common::disk::FaultyDisk;
+use ozone_disk::FaultyDisk;
 
 use super::*;
 

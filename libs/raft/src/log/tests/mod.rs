@@ -14,7 +14,7 @@ use openraft::alias::OneshotReceiverOf;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use openraft::{EntryPayload, RaftLogReader};
-use ozone_common::disk::{Disk, RealDisk};
+use ozone_disk::{Disk, RealDisk};
 
 use super::{Flushers, LogOptions, LogStore};
 use crate::RaftError;

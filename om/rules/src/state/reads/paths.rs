@@ -23,7 +23,7 @@ impl Place {
         let entry = |dir: Option<&DirRef>, name: &[u8]| {
             Some(Self::Entry(
                 *dir?,
-                ozone_common::audit::shortened(&String::from_utf8_lossy(name)),
+                ozone_telemetry::audit::shortened(&String::from_utf8_lossy(name)),
             ))
         };
         match target {
@@ -33,7 +33,7 @@ impl Place {
             Target::Listing(page) => entry(page.dir.as_ref(), b""),
             Target::Blocks(dir) => entry(dir, b""),
             Target::ObjectId(id) => Some(Self::Object(id)),
-            named => Some(Self::Path(ozone_common::audit::shortened(
+            named => Some(Self::Path(ozone_telemetry::audit::shortened(
                 &named.to_string(),
             ))),
         }

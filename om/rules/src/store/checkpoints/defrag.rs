@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 use std::path::Path;
 
-use ozone_common::disk::{Disk, OpenMode, RealDisk};
+use ozone_disk::{Disk, OpenMode, RealDisk};
 use ozone_kv::{Db, DbOptions, ExtractError, Extraction, Keys};
 use ozone_proto::ids::BucketId;
 use ozone_proto::namespace::SnapshotRow;

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use ozone_common::disk::{Disk, RealDisk, create_dir_durably};
+use ozone_disk::{Disk, RealDisk, create_dir_durably};
 use ozone_kv::{Db, DbOptions, Keys, Machine};
 use ozone_proto::namespace::SnapshotRow;
 use parking_lot::{Mutex, MutexGuard};

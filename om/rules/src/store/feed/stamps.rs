@@ -8,7 +8,7 @@ use std::path::Path;
 
 use bytes::{Buf, BufMut};
 use ozone_common::checksum::crc32c;
-use ozone_common::disk::{Disk, RealDisk, replace_file};
+use ozone_disk::{Disk, RealDisk, replace_file};
 use ozone_om_schema::partitions::{self, SLOTS};
 
 /// In the directory of the database, so that it goes when that is replaced.

@@ -3,10 +3,10 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use ozone_common::metric;
 use ozone_model::RangeSet;
 use ozone_model::grants::{ALL_BYTES, Caps, Intent};
 use ozone_model::prefixes::is_directory_id;
+use ozone_telemetry::metric;
 
 use super::{Delegation, Grant, Phase, SendRecall, Table};
 use crate::leader::grants::footprint::{Footprint, Scope};

@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use ozone_common::metric;
 use ozone_model::RangeSet;
 use ozone_model::grants::{Caps, Intent, conflicts};
+use ozone_telemetry::metric;
 
 pub(super) use self::delegations::{Claim, RangeRefusal};
 #[cfg(test)]

@@ -2,10 +2,10 @@
 
 use std::collections::HashSet;
 
-use ozone_common::audit::shortened;
 use ozone_model::events;
 use ozone_proto::namespace::BucketRow;
 use ozone_proto::settings::{NotificationRule, Notifications};
+use ozone_telemetry::audit::shortened;
 use prost::Message;
 
 use super::{Rules, name_rules};

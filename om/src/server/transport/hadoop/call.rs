@@ -162,7 +162,7 @@ impl<'a> Call<'a> {
     fn request(&self, body: Option<Body>, context: CallContext) -> Box<OmRequest> {
         Box::new(OmRequest {
             cmd_type: body.as_ref().map(Body::cmd_type).unwrap_or_default().into(),
-            trace_id: ozone_common::request::current_context(),
+            trace_id: ozone_telemetry::request::current_context(),
             user_info: Some(UserInfo {
                 user_name: Some(self.user.to_owned()),
                 ..Default::default()

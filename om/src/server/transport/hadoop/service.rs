@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ozone_common::metric;
 use ozone_hadoop::om::{self as wire, Type as Verb};
 use ozone_hadoop::{CallId, Handshake, RpcError, Service};
 use ozone_macros::boxed_async;
 use ozone_proto::om::Status;
 use ozone_security::tls::Transport;
+use ozone_telemetry::metric;
 
 use super::authentication::{Authenticator, Methods};
 use super::call::{Call, INTERFACE};
@@ -122,7 +122,7 @@ impl Service for HadoopService {
     async fn call(&self, peer: &Peer, id: CallId, request: Bytes) -> Result<Vec<u8>, RpcError> {
         let started = Instant::now();
         let work = Box::pin(self.execute(peer, id, &request));
-        let (verb, outcome) = ozone_common::request::begin(INTERFACE, work).await;
+        let (verb, outcome) = ozone_telemetry::request::begin(INTERFACE, work).await;
         if let Some(exception) = outcome.as_ref().err().and_then(errors::exception_of) {
             return Err(exception);
         }

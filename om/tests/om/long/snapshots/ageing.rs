@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ozone_common::disk::{Disk, RealDisk};
+use ozone_disk::{Disk, RealDisk};
 use ozone_kv::Keys;
 use ozone_kv::RowSource;
 use ozone_om::tables;

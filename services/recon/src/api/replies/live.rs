@@ -1,6 +1,6 @@
 //! Current activity and traces.
 
-use ozone_common::trace::Span;
+use ozone_telemetry::trace::Span;
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -23,7 +23,7 @@ pub(super) mod users;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use ozone_common::http::json_response;
+use ozone_http::json_response;
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -27,7 +27,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             let is_known = level == Level::Machine
                 || all
                     .iter()
-                    .all(|it| it.name(Level::Rack) != ozone_common::topology::DEFAULT_RACK);
+                    .all(|it| it.name(Level::Rack) != ozone_config::topology::DEFAULT_RACK);
             (is_known && domains > 1 && all.len() - count <= all.len() / 2).then(|| {
                 (
                     level,

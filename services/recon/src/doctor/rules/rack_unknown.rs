@@ -1,6 +1,6 @@
 //! A datanode has no rack, although others have one.
 
-use ozone_common::topology::DEFAULT_RACK;
+use ozone_config::topology::DEFAULT_RACK;
 
 use crate::cluster::{Datanode, Observation};
 use crate::doctor::Finding;

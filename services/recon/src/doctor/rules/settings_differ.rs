@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ozone_common::config::cluster::is_critical;
+use ozone_config::cluster::is_critical;
 
 use crate::cluster::Observation;
 use crate::doctor::Finding;

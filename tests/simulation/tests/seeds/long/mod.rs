@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
-use ozone_common::metric;
+use ozone_telemetry::metric;
 
 use crate::{Variables, first_seed, run, variable};
 /// No seed starts after this many have failed.

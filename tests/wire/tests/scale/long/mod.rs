@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_proto::hdds::block::scm_block_location_protocol_service_client::ScmBlockLocationProtocolServiceClient;
 use ozone_proto::hdds::block::scm_block_location_request::Body as Query;
 use ozone_proto::hdds::block::scm_block_location_response::Body as Answer;

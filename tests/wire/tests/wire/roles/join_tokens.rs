@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ozone_common::clock::SystemClock;
-use ozone_common::config::Config;
 use ozone_common::net::TcpNet;
 use ozone_common::rng::OsRng;
+use ozone_config::Config;
 use ozone_scm::ScmOptions;
 use ozone_security::credentials::Credentials;
 use ozone_security::identity::Role;
@@ -46,7 +46,7 @@ pub(crate) async fn create(cluster: &Scms, terms: JoinTerms) -> JoinToken {
 
 fn signer(cluster: &Scms, n: usize) -> Signer {
     let site = Config::from_pairs(cluster.daemons.properties().clone()).unwrap();
-    let all = ozone_common::config::scm_addresses(&site, "ozone.scm.security.service.address");
+    let all = ozone_config::scm_addresses(&site, "ozone.scm.security.service.address");
     Signer {
         scm: vec![all.unwrap().remove(n - 1)],
         net: TcpNet::shared(),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ozone_common::checksum::crc32c_parts;
-use ozone_common::disk::{Disk, RealDisk};
+use ozone_disk::{Disk, RealDisk};
 use ozone_kv::{
     Batch, BlockCache, Db, DbOptions, KeyRange, ReadView, Row, TableSpec, WriteTarget, key_after,
     prefix_end,

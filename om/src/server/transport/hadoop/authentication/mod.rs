@@ -5,8 +5,7 @@ mod sasl;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ozone_common::config::Config;
-use ozone_common::metric;
+use ozone_config::Config;
 use ozone_hadoop::ipc::UserInformationProto;
 use ozone_hadoop::{Handshake, RpcError};
 use ozone_proto::om::Status;
@@ -15,6 +14,7 @@ use ozone_security::proxy_users::ProxyUsers;
 use ozone_security::sasl::Qop;
 use ozone_security::settings::tls_enabled;
 use ozone_security::tls::Transport;
+use ozone_telemetry::metric;
 
 use self::sasl::{KEYTAB, Kerberos};
 use super::errors::exception_of;

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::IpAddr;
 
-use ozone_common::config::Config;
+use ozone_config::Config;
 use ozone_hadoop::ipc::RpcSaslProto;
 use ozone_hadoop::ipc::rpc_sasl_proto::{SaslAuth, SaslState};
 use ozone_hadoop::{Handshake, Protection, RpcError};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 
 use futures::future::join_all;
-use ozone_common::topology::distance;
+use ozone_config::topology::distance;
 use ozone_proto::address::CLIENT_PORT;
 use ozone_proto::hdds::{
     DatanodeDetailsProto, Pipeline, PipelineId, PipelineState, ReplicationType,
