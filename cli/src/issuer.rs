@@ -113,7 +113,7 @@ pub(crate) async fn run(command: IssuerCommand, config: Config) -> Result<()> {
     let client = Client::connect(blocking(move || ClientConfig::from_config(&own)).await??).await?;
     let objects = client.objects();
     let change = |name: &str, change, published| {
-        objects.change_issuer(ChangeIssuerRequest {
+        objects.accounts().change_issuer(ChangeIssuerRequest {
             name: name.to_owned(),
             change: Some(change),
             published,
@@ -162,7 +162,7 @@ pub(crate) async fn run(command: IssuerCommand, config: Config) -> Result<()> {
             ))
         }
         IssuerCommand::List { json } => {
-            let all = objects.list_issuers().await?;
+            let all = objects.accounts().list_issuers().await?;
             let text = match all.is_empty() {
                 true => "The cluster has no issuer: see `ozone issuer add`.".to_owned(),
                 false => Vec::from_iter(all.iter().map(to_text)).join("\n"),

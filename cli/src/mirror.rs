@@ -36,7 +36,7 @@ pub(crate) async fn run(args: MirrorArgs, config: &Config) -> Result<ExitCode> {
             connected.map_err(|error| Error::from_boxed(error).context(address.to_owned()))?;
         // As a gateway would create it: the users that move in must be able to list their buckets.
         if is_import && volume == config.get_str(crate::people::S3_VOLUME_KEY)? {
-            client.objects().ensure_s3_volume(&volume).await?;
+            client.accounts().ensure_s3_volume(&volume).await?;
         }
         Ok(Bucket {
             client,

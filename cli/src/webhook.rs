@@ -51,22 +51,22 @@ pub(crate) struct AddArgs {
 pub(crate) async fn run(command: WebhookCommand, config: Config) -> Result<()> {
     let client =
         Client::connect(blocking(move || ClientConfig::from_config(&config)).await??).await?;
-    let objects = client.objects();
+    let webhooks = client.webhooks();
     match command {
         WebhookCommand::Add(args) => {
             let name = args.name.clone();
             let webhook = blocking(move || settings(args)).await??;
-            objects.set_webhook(&name, Some(webhook)).await?;
+            webhooks.set(&name, Some(webhook)).await?;
             output::line(format!("Buckets can send their events to {}", arn(&name)))
         }
         WebhookCommand::Remove { name } => {
-            let buckets = objects.set_webhook(&name, None).await?;
+            let buckets = webhooks.set(&name, None).await?;
             output::line(format!(
                 "Removed the webhook {name}. Buckets that have lost rules: {buckets}."
             ))
         }
         WebhookCommand::List { json } => {
-            let all = objects.list_webhooks().await?;
+            let all = webhooks.list().await?;
             let text = match all.is_empty() {
                 true => "The cluster has no webhook: see `ozone webhook add`.".to_owned(),
                 false => Vec::from_iter(all.iter().map(to_text)).join("\n"),

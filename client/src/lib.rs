@@ -3,6 +3,7 @@
 //! The mount, the shell and the gateways all use a [`Client`]. It follows the OM leader, retries calls idempotently,
 //! and verifies every byte that it reads.
 
+pub mod accounts;
 pub mod config;
 pub mod data;
 mod drafts;
@@ -19,6 +20,7 @@ pub mod session;
 pub mod snapshot_search;
 pub mod timesheet;
 pub mod tokens;
+mod webhooks;
 
 use std::sync::Arc;
 
@@ -29,6 +31,7 @@ use ozone_rpc::channel::Channels;
 use ozone_security::identity::Role;
 use tokio::sync::Mutex;
 
+pub use accounts::Accounts;
 pub use config::{ClientConfig, LocalOm};
 pub use data::{Data, FileReader, FileWriter, inline_extents};
 pub use error::{ClientError, Result};
@@ -47,6 +50,7 @@ pub use ozone_model::acl;
 /// Ozone's own ACLs.
 pub use ozone_model::native_acl;
 pub use session::Session;
+pub use webhooks::Webhooks;
 
 /// The means by which a gateway authenticates its users.
 pub mod authentication {
@@ -236,6 +240,16 @@ impl Client {
     /// Volumes, buckets and keys.
     pub fn objects(&self) -> &Objects {
         &self.objects
+    }
+
+    /// Users, groups, roles, policies and access keys.
+    pub fn accounts(&self) -> Accounts<'_> {
+        self.objects.accounts()
+    }
+
+    /// The receivers of the events of buckets.
+    pub fn webhooks(&self) -> Webhooks<'_> {
+        Webhooks(&self.objects)
     }
 
     /// Readers and writers of file data.

@@ -75,19 +75,19 @@ pub(crate) async fn run(command: GroupCommand, config: Config) -> Result<()> {
             bucket,
         } => {
             add(&name, of_hosts, objects).await?;
-            objects.set_members(&name, &users, false).await?;
+            objects.accounts().set_members(&name, &users, false).await?;
             let holder = Holder::new(Kind::Group, &name);
             let shared = policy::share(bucket.as_deref(), holder, objects, &config).await?;
             output::line(format_args!("Added the group {name}.{shared}"))
         }
         GroupCommand::Join { name, users } => {
-            objects.set_members(&name, &users, false).await?;
+            objects.accounts().set_members(&name, &users, false).await?;
             output::line(format_args!("Put in {name}: {}.", listed(&users)))
         }
         GroupCommand::Leave { name, users } => {
-            objects.set_members(&name, &users, true).await?;
+            objects.accounts().set_members(&name, &users, true).await?;
             output::line(format_args!("Taken out of {name}: {}.", listed(&users)))?;
-            let issuers = objects.list_issuers().await?;
+            let issuers = objects.accounts().list_issuers().await?;
             let rules = issuers.iter().flat_map(|it| &it.rules);
             for rule in rules.filter(|it| it.kind() == RuleKind::Group && it.name == name) {
                 output::line(format_args!(
@@ -99,7 +99,7 @@ pub(crate) async fn run(command: GroupCommand, config: Config) -> Result<()> {
         }
         GroupCommand::List { json } => list(json, objects).await,
         GroupCommand::Show { name, json } => {
-            let group = objects.info_group(&name).await?;
+            let group = objects.accounts().info_group(&name).await?;
             let group = group
                 .with_context(|| format!("there is no group '{name}': see `ozone group list`"))?;
             let row = group.row.unwrap_or_default();
@@ -114,6 +114,7 @@ pub(crate) async fn run(command: GroupCommand, config: Config) -> Result<()> {
         }
         GroupCommand::Remove { name } => {
             objects
+                .accounts()
                 .remove_identity(Holder::new(Kind::Group, &name))
                 .await?;
             output::line(format_args!(
@@ -124,20 +125,30 @@ pub(crate) async fn run(command: GroupCommand, config: Config) -> Result<()> {
 }
 
 async fn add(name: &str, of_hosts: bool, objects: &Objects) -> Result<()> {
-    match objects.info_group(name).await?.and_then(|it| it.row) {
+    match objects
+        .accounts()
+        .info_group(name)
+        .await?
+        .and_then(|it| it.row)
+    {
         Some(row) => ensure!(
             row.of_hosts == of_hosts,
             "the group '{name}' already exists, with another source of members"
         ),
-        None if of_hosts => objects.add_group_of_hosts(name).await?,
-        None => objects.add_identity(Holder::new(Kind::Group, name)).await?,
+        None if of_hosts => objects.accounts().add_group_of_hosts(name).await?,
+        None => {
+            objects
+                .accounts()
+                .add_identity(Holder::new(Kind::Group, name))
+                .await?
+        }
     }
     Ok(())
 }
 
 async fn list(json: bool, objects: &Objects) -> Result<()> {
     let (mut rows, mut values) = (Vec::new(), Vec::new());
-    for group in objects.list_groups().await? {
+    for group in objects.accounts().list_groups().await? {
         let row = group.row.unwrap_or_default();
         values
             .push(json!({ "name": group.name, "ofHosts": row.of_hosts, "policies": row.policies }));

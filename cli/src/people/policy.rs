@@ -95,6 +95,7 @@ impl Attachment {
             .find_map(|(kind, name)| Some(Holder::new(kind, &name?)));
         let holder = holder.context("name a user, a group or a role")?;
         objects
+            .accounts()
             .attach_policy(&self.name, holder.clone(), remove)
             .await?;
         let verb = if remove { "no longer has" } else { "has" };
@@ -113,25 +114,36 @@ pub(crate) async fn run(command: PolicyCommand, config: Config) -> Result<()> {
             let document = tokio::fs::read_to_string(&file).await;
             let document = document
                 .with_context(|| format!("cannot read the policy in {}", file.display()))?;
-            let old = objects.info_policy(&name).await?.and_then(|it| it.row);
+            let old = objects
+                .accounts()
+                .info_policy(&name)
+                .await?
+                .and_then(|it| it.row);
             let volume = match volume.or(old.map(|it| it.volume)) {
                 Some(volume) => volume,
                 None => config.get_str(S3_VOLUME_KEY)?.to_owned(),
             };
-            objects.set_policy(&name, &volume, &document, false).await?;
+            objects
+                .accounts()
+                .set_policy(&name, &volume, &document, false)
+                .await?;
             output::line(format_args!(
                 "Stored the policy {name}, for the buckets of /{volume}."
             ))
         }
         PolicyCommand::Show { name } => {
-            let row = objects.info_policy(&name).await?.and_then(|it| it.row);
+            let row = objects
+                .accounts()
+                .info_policy(&name)
+                .await?
+                .and_then(|it| it.row);
             let row = row
                 .with_context(|| format!("there is no policy '{name}': see `ozone policy list`"))?;
             output::line(row.document.trim_end())
         }
         PolicyCommand::List { json } => {
             let (mut rows, mut values) = (Vec::new(), Vec::new());
-            for policy in objects.list_policies().await? {
+            for policy in objects.accounts().list_policies().await? {
                 let volume = policy.row.unwrap_or_default().volume;
                 let holders = Vec::from_iter(policy.holders.iter().map(Holder::to_string));
                 values.push(json!({ "name": policy.name, "volume": volume, "holders": holders }));
@@ -143,7 +155,7 @@ pub(crate) async fn run(command: PolicyCommand, config: Config) -> Result<()> {
         PolicyCommand::Attach(attachment) => attachment.change(false, objects).await,
         PolicyCommand::Detach(attachment) => attachment.change(true, objects).await,
         PolicyCommand::Remove { name } => {
-            objects.remove_policy(&name).await?;
+            objects.accounts().remove_policy(&name).await?;
             output::line(format_args!("Removed the policy {name}."))
         }
     }
@@ -161,7 +173,7 @@ pub(super) async fn share(
     };
     validate_bucket_name(bucket, true)?;
     let volume = config.get_str(S3_VOLUME_KEY)?;
-    objects.ensure_s3_volume(volume).await?;
+    objects.accounts().ensure_s3_volume(volume).await?;
     let private = NewBucket {
         acls: Some(Vec::new()),
         ..Default::default()
@@ -190,9 +202,13 @@ pub(super) async fn share(
     // By this name, the OM keeps a later bucket from inheriting the policy.
     let name = format!("share-{bucket}");
     objects
+        .accounts()
         .set_policy(&name, volume, &format!("{document:#}"), true)
         .await?;
-    objects.attach_policy(&name, holder, false).await?;
+    objects
+        .accounts()
+        .attach_policy(&name, holder, false)
+        .await?;
     Ok(format!(
         " The policy {name} lets it read and write s3://{bucket}.{note}"
     ))

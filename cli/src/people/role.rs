@@ -54,14 +54,14 @@ pub(crate) async fn run(command: RoleCommand, config: Config) -> Result<()> {
         RoleCommand::Add { name, bucket } => {
             let (holder, row) = (
                 Holder::new(Kind::Role, &name),
-                objects.info_user(&name).await?.row,
+                objects.accounts().info_user(&name).await?.row,
             );
             ensure!(
                 !row.is_role || row.disabled_ms == 0,
                 "{name} is disabled: run `ozone role enable {name}` first"
             );
             if !row.is_role {
-                objects.add_identity(holder.clone()).await?;
+                objects.accounts().add_identity(holder.clone()).await?;
             }
             let shared = policy::share(bucket.as_deref(), holder, objects, &config).await?;
             output::line(format_args!("Added the role {name}.{shared}"))
@@ -71,6 +71,7 @@ pub(crate) async fn run(command: RoleCommand, config: Config) -> Result<()> {
         RoleCommand::Enable { name } => set_disabled(&name, false, objects).await,
         RoleCommand::Remove { name } => {
             objects
+                .accounts()
                 .remove_identity(Holder::new(Kind::Role, &name))
                 .await?;
             output::line(format_args!("Removed the role {name}. The data stays."))
@@ -79,14 +80,14 @@ pub(crate) async fn run(command: RoleCommand, config: Config) -> Result<()> {
 }
 
 async fn set_disabled(name: &str, disabled: bool, objects: &Objects) -> Result<()> {
-    let is_role = objects.info_user(name).await?.row.is_role;
+    let is_role = objects.accounts().info_user(name).await?.row.is_role;
     ensure!(is_role, "there is no role '{name}': see `ozone role list`");
     let request = SetUserRequest {
         user: name.to_owned(),
         disabled: Some(disabled),
         ..Default::default()
     };
-    objects.set_user(request).await?;
+    objects.accounts().set_user(request).await?;
     let verb = if disabled { "Disabled" } else { "Enabled" };
     output::line(format_args!("{verb} the role {name}."))
 }

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use nix::unistd::{AccessFlags, access};
 use ozone_client::Objects;
-use ozone_client::objects::certificates_by_user;
+use ozone_client::accounts::certificates_by_user;
 use ozone_common::report;
 use ozone_common::units::{parse_size, rounded_size};
 use ozone_config::Config;
@@ -198,6 +198,7 @@ pub(crate) async fn run(command: UserCommand, config: Config) -> Result<()> {
                 set_disabled(name, true, objects).await?;
             }
             objects
+                .accounts()
                 .remove_identity(Holder::new(Kind::User, name))
                 .await?;
             let text = format!("Removed {name}. The data stays, and the name stays disabled.");
@@ -236,12 +237,12 @@ pub(crate) async fn sync(
         )
         .await?;
         // The users of mounts and of Kerberos need not be listed.
-        names = objects.sync_identities(&[]).await?.recent_users;
+        names = objects.accounts().sync_identities(&[]).await?.recent_users;
         names.extend(all.into_iter().map(|it| it.name));
         names.sort();
         names.dedup();
     }
-    Ok(objects.sync_identities(&names).await?)
+    Ok(objects.accounts().sync_identities(&names).await?)
 }
 
 async fn explain(args: ExplainArgs, objects: &Objects, config: &Config) -> Result<()> {
@@ -275,8 +276,8 @@ async fn explain(args: ExplainArgs, objects: &Objects, config: &Config) -> Resul
         },
         entries: Vec::new(),
     };
-    let user = objects.info_user(&request.user).await;
-    let reply = objects.explain_access(request).await?;
+    let user = objects.accounts().info_user(&request.user).await;
+    let reply = objects.accounts().explain_access(request).await?;
     if user.is_ok_and(|it| it.uid.is_none() && it.s3_keys == 0 && it.row == Default::default()) {
         report!("ozone: warning: this user has no record, key or account: check its name");
     }
@@ -306,13 +307,16 @@ async fn review_made_keys(
 ) -> Result<()> {
     let (name, mut keys) = (&args.user.name, Vec::new());
     loop {
-        let page = objects.keys_made_for_others(name).await?;
+        let page = objects.accounts().keys_made_for_others(name).await?;
         keys.extend_from_slice(&page);
         if page.is_empty() || !args.revoke_made_keys {
             break;
         }
         for key in &page {
-            objects.delete_s3_key(key.user(), &key.access_id).await?;
+            objects
+                .accounts()
+                .delete_s3_key(key.user(), &key.access_id)
+                .await?;
         }
     }
     if !keys.is_empty() {
@@ -345,7 +349,7 @@ async fn review_made_keys(
 
 /// Names the issuers and their rules that `author` has set.
 async fn sign_in_settings_of(author: &str, objects: &Objects) -> Result<Vec<String>> {
-    let issuers = match objects.list_issuers().await {
+    let issuers = match objects.accounts().list_issuers().await {
         // There are none before the finalization of an upgrade, and only administrators see them.
         Err(error) if error.om_status().is_some() => Vec::new(),
         listed => listed?,
@@ -379,13 +383,14 @@ async fn certificates(config: &Config) -> Result<BTreeMap<String, u32>> {
 async fn add(args: &AddArgs, objects: &Objects, config: &Config) -> Result<()> {
     let (name, volume) = (&args.user.name, config.get_str(S3_VOLUME_KEY)?);
     let user = objects
+        .accounts()
         .prepare_user(name, volume, args.bucket.as_deref())
         .await?;
     set_quota(name, [args.quota, None], objects).await?;
     let file = issue(args, &user, config)
         .await?
         .map(|it| it.display().to_string());
-    let [s3, console] = objects.create_first_keys(&user).await?;
+    let [s3, console] = objects.accounts().create_first_keys(&user).await?;
 
     let bucket = &user.row.bucket;
     let mut rows = vec![[
@@ -427,7 +432,7 @@ async fn add(args: &AddArgs, objects: &Objects, config: &Config) -> Result<()> {
     });
     output::either(args.user.json, json, text)?;
     // Only now, so that the repetition of an interrupted command shows secrets.
-    objects.complete_user(&user).await?;
+    objects.accounts().complete_user(&user).await?;
     if user.uid.is_none() {
         report!(
             "ozone: warning: the OM's host has no account {name}. For mounts, create it with the same uid on all \
@@ -486,7 +491,10 @@ pub(super) async fn pages(
 ) -> Result<(Vec<UserSummary>, bool)> {
     let (mut users, mut more) = (Vec::new(), true);
     while more && left > 0 {
-        let page = objects.list_users(&start, left, certificates).await?;
+        let page = objects
+            .accounts()
+            .list_users(&start, left, certificates)
+            .await?;
         more = page.more();
         for user in page.users {
             start.clone_from(&user.name);
@@ -569,7 +577,7 @@ async fn set_quota(
             max_names,
             ..Default::default()
         };
-        objects.set_user(request).await?;
+        objects.accounts().set_user(request).await?;
     }
     Ok(())
 }
@@ -585,7 +593,7 @@ fn quota_json(user: &UserSummary) -> Value {
 async fn quota(args: &QuotaArgs, objects: &Objects) -> Result<()> {
     let name = &args.user.name;
     set_quota(name, [args.space, args.names], objects).await?;
-    let user = objects.info_user(name).await?;
+    let user = objects.accounts().info_user(name).await?;
     warn_if_unknown(&user);
     let line = |kind: &str, used: u64, limit: Option<u64>, show: fn(u64) -> String| {
         [
@@ -622,7 +630,7 @@ async fn set_disabled(name: &str, disabled: bool, objects: &Objects) -> Result<(
         disabled: Some(disabled),
         ..Default::default()
     };
-    objects.set_user(request).await?;
-    warn_if_unknown(&objects.info_user(name).await?);
+    objects.accounts().set_user(request).await?;
+    warn_if_unknown(&objects.accounts().info_user(name).await?);
     Ok(())
 }

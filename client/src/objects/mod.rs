@@ -3,30 +3,24 @@
 mod buckets;
 mod changes;
 mod data_copy;
-
 mod encryption;
-mod identities;
 mod keys;
 mod mirror;
 mod multipart;
 mod object_lock;
 mod paged_copy;
 mod quotas;
-
 mod restore;
 mod rights;
 mod s3;
 mod settings;
-mod sign_in;
 mod snapshot_holds;
 mod snapshots;
 mod undelete;
 mod unpublished;
 mod upload;
-mod users;
 mod versions;
 mod volumes;
-mod webhooks;
 
 use bytes::Bytes;
 use ozone_proto::namespace::DirRef;
@@ -53,11 +47,10 @@ pub use s3::{ListRequest, ListedPage, S3Key};
 pub use snapshots::{BucketName, DiffPage, NewSnapshot, SnapshotPair};
 pub use undelete::{DeletedFilter, DeletedListing, UndeleteChoice};
 pub use upload::Upload;
-pub use users::certificates_by_user;
 pub use versions::VersionsRequest;
 
 /// The layout of the OMs of release 0.5.0.
-const LAYOUT_OF_0_5: u32 = 17;
+pub(crate) const LAYOUT_OF_0_5: u32 = 17;
 
 /// The object interface for one caller. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -198,7 +191,7 @@ impl Objects {
         Ok(response.service_info)
     }
 
-    async fn services(&self) -> Result<ServiceListResponse> {
+    pub(crate) async fn services(&self) -> Result<ServiceListResponse> {
         let request = ServiceListRequest::default();
         call!(self, ServiceListRequest, ServiceListResponse, request)
     }

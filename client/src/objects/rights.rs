@@ -1,4 +1,4 @@
-//! Native ACLs, bucket policies, and the further S3 keys of a user.
+//! Native ACLs and bucket policies.
 
 use ozone_model::native_acl::{AclEdit, CREATE, DELETE, LIST, READ, WRITE, s3};
 use ozone_proto::namespace::{AclEntry, AclType};
@@ -6,9 +6,8 @@ use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::ozone_obj::{ObjectType, StoreType};
 use ozone_proto::om::{
-    AddAclRequest, CreateS3KeyRequest, DeleteS3KeyRequest, GetAclRequest, GetBucketPolicyRequest,
-    GetBucketPolicyResponse, ListS3KeysRequest, OzoneObj, RemoveAclRequest, S3Key, SetAclRequest,
-    SetBucketPolicyRequest,
+    AddAclRequest, GetAclRequest, GetBucketPolicyRequest, GetBucketPolicyResponse, OzoneObj,
+    RemoveAclRequest, SetAclRequest, SetBucketPolicyRequest,
 };
 
 use super::{KeyName, Objects, call};
@@ -189,44 +188,5 @@ impl Objects {
             bucket_name: bucket.to_owned(),
         };
         call!(self, GetBucketPolicy, GetBucketPolicy, request)
-    }
-
-    /// Creates a further or a temporary S3 key, and returns it with its secret.
-    pub async fn create_s3_key(&self, request: CreateS3KeyRequest) -> Result<S3Key> {
-        if request.has_details() {
-            self.check_finalized("keys with a name, a given id or a long life")
-                .await?;
-        }
-        Ok(call!(self, CreateS3Key, CreateS3Key, request)?.key)
-    }
-
-    /// Lists the permanent S3 keys of a user.
-    pub async fn list_s3_keys(&self, user: &str) -> Result<Vec<S3Key>> {
-        let request = ListS3KeysRequest {
-            user: user.to_owned(),
-            made_for_others: None,
-        };
-        Ok(call!(self, ListS3Keys, ListS3Keys, request)?.keys)
-    }
-
-    /// Lists up to 500 of the keys that a user has made for other users.
-    pub async fn keys_made_for_others(&self, user: &str) -> Result<Vec<S3Key>> {
-        let request = ListS3KeysRequest {
-            user: user.to_owned(),
-            made_for_others: Some(true),
-        };
-        let mut keys = call!(self, ListS3Keys, ListS3Keys, request)?.keys;
-        // Release 0.5.0 replies with the user's own keys.
-        keys.retain(|it| it.creator.is_some());
-        Ok(keys)
-    }
-
-    /// Deletes an S3 key of a user, and with it the temporary keys that it has obtained.
-    pub async fn delete_s3_key(&self, user: &str, access_id: &str) -> Result<()> {
-        let request = DeleteS3KeyRequest {
-            user: user.to_owned(),
-            access_id: access_id.to_owned(),
-        };
-        call!(self, DeleteS3Key, DeleteS3Key, request).map(drop)
     }
 }

@@ -1,15 +1,13 @@
-//! Keys with S3 semantics, and the secrets of S3 users. Keys have an ETag, metadata and tags, and are listed in byte
-//! order. A small key is written or read with one call.
+//! Keys with S3 semantics. Keys have an ETag, metadata and tags, and are listed in byte order.
+//! A small key is written or read with one call.
 
 use ozone_proto::hdds::KeyValue;
 use ozone_proto::namespace::{AclEntry, ObjectChecksum, PartRun, SourceMode};
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{
-    CopiedKey, DeleteKeyRequest, DeleteObjectsRequest, GetKeyInfoRequest, GetS3SecretRequest,
-    KeyArgs, KeyInfo, ListObjectsRequest, ListObjectsResponse, LookupS3SecretRequest,
-    LookupS3SecretResponse, PutKeyRequest, PutKeyResponse, ReadKeyRequest, RevokeS3SecretRequest,
-    SetS3SecretRequest, SignOutRequest,
+    CopiedKey, DeleteKeyRequest, DeleteObjectsRequest, GetKeyInfoRequest, KeyArgs, KeyInfo,
+    ListObjectsRequest, ListObjectsResponse, PutKeyRequest, PutKeyResponse, ReadKeyRequest,
 };
 use ozone_proto::settings::LockChange;
 use ozone_proto::version;
@@ -239,50 +237,5 @@ impl Objects {
     ) -> Result<ListedPage> {
         let request = request(volume, bucket, list);
         call!(self, ListObjects, ListObjects, request)
-    }
-
-    /// Creates a secret for a user that has none.
-    pub async fn get_s3_secret(&self, user: &str) -> Result<String> {
-        let request = GetS3SecretRequest {
-            kerberos_id: user.to_owned(),
-            create_if_not_exist: Some(true),
-            generated: None,
-        };
-        let response = call!(self, GetS3SecretRequest, GetS3SecretResponse, request)?;
-        Ok(response.s3_secret.aws_secret)
-    }
-
-    /// Sets a user's secret.
-    pub async fn set_s3_secret(&self, user: &str, secret: &str) -> Result<()> {
-        let request = SetS3SecretRequest {
-            access_id: user.to_owned(),
-            secret_key: secret.to_owned(),
-        };
-        call!(self, SetS3SecretRequest, SetS3SecretResponse, request).map(drop)
-    }
-
-    /// Revokes a user's secret.
-    pub async fn revoke_s3_secret(&self, user: &str) -> Result<()> {
-        let request = RevokeS3SecretRequest {
-            kerberos_id: user.to_owned(),
-        };
-        call!(self, RevokeS3SecretRequest, RevokeS3SecretResponse, request).map(drop)
-    }
-
-    /// Ends a console session of a key on all Recons. Needs an administrator.
-    pub async fn sign_out(&self, access_id: &str, console_session: u64) -> Result<()> {
-        let request = SignOutRequest {
-            access_id: access_id.to_owned(),
-            console_session,
-        };
-        call!(self, SignOut, SignOut, request).map(drop)
-    }
-
-    /// Returns the secret for verifying a user's signatures, and the limits of its key.
-    pub async fn lookup_s3_secret(&self, access_id: &str) -> Result<LookupS3SecretResponse> {
-        let request = LookupS3SecretRequest {
-            access_id: access_id.to_owned(),
-        };
-        call!(self, LookupS3Secret, LookupS3Secret, request)
     }
 }

@@ -275,18 +275,19 @@ impl AccessCommand {
                     }),
                     ..Default::default()
                 };
-                let key = objects.create_s3_key(request).await?;
+                let key = objects.accounts().create_s3_key(request).await?;
                 output
                     .print(&key.access_id, key.secret(), key.session_token.as_deref())
                     .await
             }
             Self::ListKeys { user, format } => {
-                let keys = objects.list_s3_keys(&user.name(client)).await?;
+                let keys = objects.accounts().list_s3_keys(&user.name(client)).await?;
                 format
                     .print(&keys.into_iter().map(KeyView::from).collect::<Vec<_>>())
                     .await
             }
             Self::DeleteKey { user, access_id } => Ok(objects
+                .accounts()
                 .delete_s3_key(&user.name(client), &access_id)
                 .await?),
             Self::SetAcl { bucket, acl, key } => {

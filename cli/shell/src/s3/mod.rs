@@ -116,7 +116,7 @@ async fn run(args: S3Args, shell: &Shell<'_>) -> Result<()> {
     let objects = client.objects();
     match command {
         Command::Get { user, output } => {
-            let secret = objects.get_s3_secret(&user.name(client)).await?;
+            let secret = objects.accounts().get_s3_secret(&user.name(client)).await?;
             output.print(&user.name(client), &secret, None).await
         }
         Command::Set {
@@ -124,14 +124,20 @@ async fn run(args: S3Args, shell: &Shell<'_>) -> Result<()> {
             secret,
             output,
         } => {
-            objects.set_s3_secret(&user.name(client), &secret).await?;
+            objects
+                .accounts()
+                .set_s3_secret(&user.name(client), &secret)
+                .await?;
             output.print(&user.name(client), &secret, None).await
         }
         Command::Revoke { user, yes } => {
             if !yes && !confirmed(&user.name(client)).await? {
                 return print_line("Operation cancelled.").await;
             }
-            objects.revoke_s3_secret(&user.name(client)).await?;
+            objects
+                .accounts()
+                .revoke_s3_secret(&user.name(client))
+                .await?;
             print_line("S3 secret revoked.").await
         }
         Command::Access(command) => {

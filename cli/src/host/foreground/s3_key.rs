@@ -70,16 +70,19 @@ impl S3Key {
             if !error.is_not_found() {
                 return Err(error.into());
             }
-            objects.ensure_s3_volume(volume).await?;
+            objects.accounts().ensure_s3_volume(volume).await?;
         }
-        let stored = objects.lookup_s3_secret(&self.id).await?;
+        let stored = objects.accounts().lookup_s3_secret(&self.id).await?;
         if stored.secret_key() != self.secret {
-            objects.set_s3_secret(&self.id, &self.secret).await?;
+            objects
+                .accounts()
+                .set_s3_secret(&self.id, &self.secret)
+                .await?;
         }
         let Some(earlier) = earlier.filter(|it| *it != self.id) else {
             return Ok(());
         };
-        match objects.revoke_s3_secret(&earlier).await {
+        match objects.accounts().revoke_s3_secret(&earlier).await {
             // Another manager was first.
             Err(error) if error.om_status() == Some(Status::S3SecretNotFound) => Ok(()),
             revoked => Ok(revoked?),

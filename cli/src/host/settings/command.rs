@@ -106,7 +106,7 @@ fn tell_oms(config: &Config, may_be_down: bool) -> Result<()> {
     let client_config = ClientConfig::from_config(config)?;
     let sync = async {
         let client = Client::connect(client_config).await?;
-        client.objects().sync_identities(&[]).await
+        client.accounts().sync_identities(&[]).await
     };
     let limit = Duration::from_secs(if may_be_down { 5 } else { 120 });
     let unconfirmed =
@@ -219,7 +219,7 @@ pub(in crate::host) fn store(host: &Host, set: Values) -> Result<()> {
 
 fn check_administrators(config: &Config, list: &str) -> Result<()> {
     let client = block_on(Client::connect(ClientConfig::from_config(config)?))?;
-    Ok(block_on(client.objects().check_administrators(list))?)
+    Ok(block_on(client.accounts().check_administrators(list))?)
 }
 
 /// Checks the services that read the changed `keys`, as if the cluster had the values `after`.

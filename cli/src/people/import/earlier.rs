@@ -39,11 +39,14 @@ impl Earlier {
     pub(super) async fn read(objects: &Objects) -> Result<Self> {
         let (mut users, mut start, mut more) = (BTreeMap::new(), String::new(), true);
         while more {
-            let page = objects.list_users(&start, 0, &BTreeMap::new()).await?;
+            let page = objects
+                .accounts()
+                .list_users(&start, 0, &BTreeMap::new())
+                .await?;
             more = page.more();
             for user in page.users {
                 start.clone_from(&user.name);
-                let mut keys = objects.list_s3_keys(&user.name).await?;
+                let mut keys = objects.accounts().list_s3_keys(&user.name).await?;
                 keys.retain(|it| it.name().ends_with(MARK));
                 if !keys.is_empty() {
                     users.insert(user.name, (user.row, keys));
@@ -164,7 +167,12 @@ impl Import<'_> {
         }
         for old in groups {
             if let Some(group) = self.name_here("group", old) {
-                let row = self.objects.info_group(group).await?.and_then(|it| it.row);
+                let row = self
+                    .objects
+                    .accounts()
+                    .info_group(group)
+                    .await?
+                    .and_then(|it| it.row);
                 let (own, policies) = (
                     row.unwrap_or_default().policies,
                     policies_of(&export.of_groups, old),

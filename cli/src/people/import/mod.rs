@@ -101,7 +101,7 @@ pub(crate) async fn run(
     let dir = args.dir.clone();
     let export = &blocking(move || Export::read(&dir)).await??;
     objects.check_finalized("imports of users").await?;
-    objects.ensure_s3_volume(volume).await?;
+    objects.accounts().ensure_s3_volume(volume).await?;
     let mut import = Import {
         args,
         export,
@@ -301,6 +301,7 @@ impl<'a> Import<'a> {
         };
         let outcome = self
             .objects
+            .accounts()
             .set_policy(name, volume, &document, must_be_new)
             .await;
         if self.accepts(&item, outcome, &remedy)? {
@@ -360,6 +361,7 @@ impl<'a> Import<'a> {
         for policy in self.additions(item, "policy", self.arrived_policies(policies), had) {
             let outcome = self
                 .objects
+                .accounts()
                 .attach_policy(&policy, holder.clone(), false)
                 .await;
             if !self.accepts(item, outcome, "")? {
@@ -387,7 +389,7 @@ impl<'a> Import<'a> {
             }
             return Ok(is_mapped);
         }
-        let outcome = self.objects.add_identity(holder.clone()).await;
+        let outcome = self.objects.accounts().add_identity(holder.clone()).await;
         self.accepts(item, outcome, &remedy)
     }
 
@@ -407,7 +409,7 @@ impl<'a> Import<'a> {
         if self.is_skipped(&item) {
             return Ok(());
         }
-        let existing = self.objects.info_group(&holder.name).await?;
+        let existing = self.objects.accounts().info_group(&holder.name).await?;
         let row = existing.as_ref().and_then(|it| it.row.as_ref());
         let own = row.map_or(&[][..], |it| &it.policies);
         // A repetition needs no mapping, as long as it gives no user a membership and no member a policy.
@@ -439,7 +441,7 @@ impl<'a> Import<'a> {
 
     /// Whether `user` has this key already.
     async fn has_key(&self, user: &str, id: &str, secret: &str) -> Result<bool> {
-        match self.objects.lookup_s3_secret(id).await {
+        match self.objects.accounts().lookup_s3_secret(id).await {
             Ok(found) => {
                 Ok(found.secret_key() == secret && found.user.as_deref().unwrap_or(id) == user)
             }
@@ -508,7 +510,7 @@ impl<'a> Import<'a> {
                     disabled: Some(true),
                     ..Default::default()
                 };
-                self.objects.set_user(request).await?;
+                self.objects.accounts().set_user(request).await?;
                 output::line(format_args!("{name} is disabled, as {item} is in MinIO."))?;
             }
             is_ready = self.grant(old, &holder).await?;
@@ -526,7 +528,7 @@ impl<'a> Import<'a> {
             return Ok(true);
         }
         let (summary, is_enabled) = (
-            self.objects.info_user(name).await?,
+            self.objects.accounts().info_user(name).await?,
             user.status == "enabled",
         );
         let (row, is_known) = (&summary.row, self.earlier.key(name, old).is_some());
@@ -572,7 +574,11 @@ impl<'a> Import<'a> {
             self.arrived_groups(old),
             row.map(|it| &*it.groups),
         ) {
-            let outcome = self.objects.set_members(&group, members, false).await;
+            let outcome = self
+                .objects
+                .accounts()
+                .set_members(&group, members, false)
+                .await;
             if !self.accepts(&item, outcome, "")? {
                 return Ok(false);
             }
@@ -624,7 +630,7 @@ impl<'a> Import<'a> {
             request.name = Some(earlier::marked(request.name.as_deref()));
             (request.given_id, request.given_secret) =
                 (Some(id.to_owned()), Some(secret.to_owned()));
-            let outcome = self.objects.create_s3_key(request).await;
+            let outcome = self.objects.accounts().create_s3_key(request).await;
             if !self.accepts(&item, outcome, "")? {
                 return Ok(());
             }

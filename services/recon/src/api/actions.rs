@@ -209,6 +209,7 @@ async fn at_om(client: &Client, action: Action) -> Result<Outcome> {
         }
         Action::CreateKey { user } => {
             let key = objects
+                .accounts()
                 .create_s3_key(CreateS3KeyRequest {
                     user,
                     ..Default::default()
@@ -216,7 +217,7 @@ async fn at_om(client: &Client, action: Action) -> Result<Outcome> {
                 .await?;
             return Ok(Outcome::Key(key.into()));
         }
-        Action::DeleteKey { user, key } => objects.delete_s3_key(&user, &key).await?,
+        Action::DeleteKey { user, key } => objects.accounts().delete_s3_key(&user, &key).await?,
         other => Box::pin(bucket::change(objects, other)).await?,
     }
     Ok(Outcome::Done(Empty {}))

@@ -74,7 +74,11 @@ async fn denied(
         entries,
         ..Default::default()
     };
-    let reply = objects.explain_access(request).await.unwrap_or_default();
+    let reply = objects
+        .accounts()
+        .explain_access(request)
+        .await
+        .unwrap_or_default();
     let refused = |verdicts: &[Verdict]| {
         let refused = verdicts.iter().filter(|it| !it.allowed);
         refused.map(|it| it.action.clone()).collect()

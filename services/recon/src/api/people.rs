@@ -77,8 +77,8 @@ pub(super) async fn keys(call: Call) -> Result<Vec<AccessKey>> {
     call.visitor.check_console_key()?;
     let (client, user) = (call.client().await?, call.text("user"));
     let keys = match call.parsed("madeForOthers", false)? {
-        true => client.objects().keys_made_for_others(user).await?,
-        false => client.objects().list_s3_keys(user).await?,
+        true => client.accounts().keys_made_for_others(user).await?,
+        false => client.accounts().list_s3_keys(user).await?,
     };
     Ok(keys
         .iter()
@@ -204,7 +204,7 @@ pub(super) async fn rights(call: Call) -> Result<Vec<String>> {
             actions: actions.iter().map(|it| (*it).to_owned()).collect(),
             ..Default::default()
         };
-        let verdicts = client.objects().explain_access(request).await?.verdicts;
+        let verdicts = client.accounts().explain_access(request).await?.verdicts;
         allowed.extend(
             verdicts
                 .into_iter()
@@ -219,7 +219,7 @@ pub(super) async fn rights(call: Call) -> Result<Vec<String>> {
 pub(super) async fn grantees(call: Call) -> Result<Grantees> {
     let (name, client) = (key_name(call.text("path")), call.client().await?);
     let (grants, more) = client
-        .objects()
+        .accounts()
         .list_grants(name.volume, name.bucket)
         .await?;
     let grantees = grants.into_iter().map(|it| Grantee {

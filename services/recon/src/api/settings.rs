@@ -73,7 +73,7 @@ pub(super) async fn change(
     if names_administrators {
         // In Recon's own name, because the visitor may have removed itself.
         let own = call.app.recon.client().await?;
-        let mut reply = own.objects().sync_identities(&[]).await?;
+        let mut reply = own.accounts().sync_identities(&[]).await?;
         if !reply.is_recorded {
             reply
                 .differences

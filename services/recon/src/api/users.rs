@@ -1,6 +1,6 @@
 //! The steps of `ozone user`, except the issue of certificates, which Recon's role excludes.
 
-use ozone_client::objects::certificates_by_user;
+use ozone_client::accounts::certificates_by_user;
 use ozone_proto::om::{SetUserRequest, UserSummary};
 
 use super::replies::actions::{AddedUser, CreatedKey};
@@ -20,6 +20,7 @@ pub(super) async fn list(call: Call) -> Result<Users> {
     let client = call.client().await?;
     let objects = client.objects();
     let page = objects
+        .accounts()
         .list_users(call.text("after"), LISTED_USERS, &certificates)
         .await?;
     let volume = s3_volume(&call)?;
@@ -50,9 +51,12 @@ pub(super) async fn add(call: &Call, name: &str, bucket: Option<&str>) -> Result
     call.visitor.check_administrator()?;
     let client = call.client().await?;
     let (objects, volume) = (client.objects(), s3_volume(call)?);
-    let user = objects.prepare_user(name, volume, bucket).await?;
-    let [s3, console] = objects.create_first_keys(&user).await?;
-    objects.complete_user(&user).await?;
+    let user = objects
+        .accounts()
+        .prepare_user(name, volume, bucket)
+        .await?;
+    let [s3, console] = objects.accounts().create_first_keys(&user).await?;
+    objects.accounts().complete_user(&user).await?;
     Ok(AddedUser {
         bucket: format!("/{volume}/{}", user.row.bucket),
         s3_key: s3.map(CreatedKey::from),
@@ -78,6 +82,6 @@ pub(super) async fn change(
         ..Default::default()
     };
     let client = call.client().await?;
-    client.objects().set_user(request).await?;
+    client.accounts().set_user(request).await?;
     Ok(())
 }

@@ -43,7 +43,7 @@ pub(super) fn digest(salt: &str, secret: &str) -> String {
 
 async fn fetch(recon: &Recon, key: &KeyReport) -> Result<Option<CachedKey>> {
     let objects = recon.client().await?.objects();
-    let found = objects.lookup_s3_secret(&key.access_id).await?;
+    let found = objects.accounts().lookup_s3_secret(&key.access_id).await?;
     let salt = key.access_id.clone();
     let is_final = found.records_sign_outs();
     let secret = found.secret_key.filter(|_| found.policy.is_none());

@@ -66,7 +66,7 @@ async fn issuers(app: &App) -> Result<Vec<ListedIssuer>> {
         if let Some((_, all)) = last.as_ref().filter(|(at, _)| at.elapsed() < LIST_INTERVAL) {
             return Ok::<_, ApiError>(all.clone());
         }
-        let all = app.recon.client().await?.objects().list_issuers().await?;
+        let all = app.recon.client().await?.accounts().list_issuers().await?;
         Ok(last.insert((Instant::now(), all)).1.clone())
     };
     let listed = tokio::time::timeout(LIST_TIMEOUT, list).await;
@@ -250,7 +250,13 @@ async fn redeem(app: &App, name: &str, uri: &Uri, headers: &HeaderMap) -> Result
         ..Default::default()
     };
     app.recon.wake().await;
-    let issued = app.recon.client().await?.objects().sign_in(request).await?;
+    let issued = app
+        .recon
+        .client()
+        .await?
+        .accounts()
+        .sign_in(request)
+        .await?;
     let key = Key {
         access_key: issued.access_id,
         secret: issued.secret,

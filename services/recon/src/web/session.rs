@@ -126,7 +126,7 @@ pub(super) async fn verify_by(
         .recon
         .client()
         .await?
-        .objects()
+        .accounts()
         .lookup_s3_secret(access_key)
         .await
     {

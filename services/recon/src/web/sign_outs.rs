@@ -66,7 +66,7 @@ impl SignOuts {
         for (key, sessions) in unsent {
             let objects = recon.client().await?.objects();
             for session in &sessions {
-                objects.sign_out(&key, *session).await?;
+                objects.accounts().sign_out(&key, *session).await?;
             }
             self.unsent
                 .lock()

@@ -155,7 +155,7 @@ impl Users {
         let fetched_at = Instant::now();
         let secret = self
             .gateway_client
-            .objects()
+            .accounts()
             .lookup_s3_secret(access_id)
             .await;
         let mut key = secret.map_err(to_s3_error)?;

@@ -129,7 +129,7 @@ impl Gateway {
             created => return created,
         }
         let own = self.users.gateway_client().objects();
-        own.ensure_s3_volume(&self.volume).await?;
+        own.accounts().ensure_s3_volume(&self.volume).await?;
         objects.create_bucket(&self.volume, bucket, new).await
     }
 

@@ -209,7 +209,11 @@ impl Gateway {
             document: field("Policy"),
             ..Default::default()
         };
-        let key = objects.create_s3_key(wanted).await.map_err(sts_error)?;
+        let key = objects
+            .accounts()
+            .create_s3_key(wanted)
+            .await
+            .map_err(sts_error)?;
         result(
             &key,
             &format!(

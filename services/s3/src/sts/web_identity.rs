@@ -188,7 +188,11 @@ impl Gateway {
             .await
             .map_err(slow_down)?;
         let objects = self.users.gateway_client().objects();
-        let issued = objects.sign_in(wanted).await.map_err(sts_error)?;
+        let issued = objects
+            .accounts()
+            .sign_in(wanted)
+            .await
+            .map_err(sts_error)?;
         let key = S3Key {
             access_id: issued.access_id,
             secret: Some(issued.secret),

@@ -78,7 +78,7 @@ impl<'a> ObjectClient<'a> {
         let id = admin.client().caller().user.clone();
         let user = S3 {
             endpoint: gateway_address(),
-            secret: objects.get_s3_secret(&id).await?,
+            secret: objects.accounts().get_s3_secret(&id).await?,
             id,
         };
         let net = network::interface(S3_CLIENT);

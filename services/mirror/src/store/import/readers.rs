@@ -23,7 +23,7 @@ pub(super) async fn objection(
     let objects = to.client.objects();
     if let Some((_, owner)) = if_found(objects.acl(target(to, ObjectType::Volume, "")).await)?
         && owner != to.client.caller().user
-        && !objects.info_user(&owner).await?.administrator
+        && !objects.accounts().info_user(&owner).await?.administrator
     {
         return Ok(Some(format!(
             "is in a volume of {owner}, and that user could read all objects: name another volume"

@@ -16,7 +16,8 @@ use ozone_proto::om::{
 use ozone_proto::scm::CertificateList;
 use ozone_proto::settings::Undelete;
 
-use super::{AclTarget, KeyName, LAYOUT_OF_0_5, NewBucket, Objects, Page, call};
+use super::Accounts;
+use crate::objects::{AclTarget, KeyName, LAYOUT_OF_0_5, NewBucket, Page, call};
 use crate::{ClientError, Result};
 
 /// The rights of a user on the S3 volume. As in S3, everyone with a key may create buckets.
@@ -61,16 +62,16 @@ fn target<'a>(kind: ObjectType, volume: &'a str, bucket: &'a str) -> AclTarget<'
     AclTarget { kind, name }
 }
 
-impl Objects {
+impl Accounts<'_> {
     /// Changes the record of a user. Absent fields stay.
-    pub async fn set_user(&self, request: SetUserRequest) -> Result<()> {
-        call!(self, SetUser, SetUser, request).map(drop)
+    pub async fn set_user(self, request: SetUserRequest) -> Result<()> {
+        call!(self.0, SetUser, SetUser, request).map(drop)
     }
 
     /// Lists the users after `start` that have a record or a key, or are in `certificates`. A `limit` of 0 selects the
     /// server's page size.
     pub async fn list_users(
-        &self,
+        self,
         start: &str,
         limit: u32,
         certificates: &BTreeMap<String, u32>,
@@ -82,38 +83,38 @@ impl Objects {
             include: later.cloned().collect(),
             ..Default::default()
         };
-        call!(self, ListUsers, ListUsers, request)
+        call!(self.0, ListUsers, ListUsers, request)
     }
 
     /// Describes a user, also one without a record or a key.
-    pub async fn info_user(&self, name: &str) -> Result<UserSummary> {
+    pub async fn info_user(self, name: &str) -> Result<UserSummary> {
         let request = ListUsersRequest {
             include: vec![name.to_owned()],
             only_included: Some(true),
             ..Default::default()
         };
-        let user = call!(self, ListUsers, ListUsers, request)?.users.pop();
+        let user = call!(self.0, ListUsers, ListUsers, request)?.users.pop();
         user.ok_or_else(|| refusal("the user name is empty".to_owned()))
     }
 
     /// Refuses a value of `ozone.administrators` that names a disabled user, because SCM would obey that user.
-    pub async fn check_administrators(&self, list: &str) -> Result<()> {
+    pub async fn check_administrators(self, list: &str) -> Result<()> {
         for name in list.split(',').map(str::trim).filter(|it| !it.is_empty()) {
-            check_enabled(&self.info_user(name).await?)?;
+            check_enabled(self.info_user(name).await?)?;
         }
         Ok(())
     }
 
     /// Creates the S3 volume for all users, unless it exists.
-    pub async fn ensure_s3_volume(&self, volume: &str) -> Result<()> {
+    pub async fn ensure_s3_volume(self, volume: &str) -> Result<()> {
         let info = VolumeInfo {
-            admin_name: self.user().to_owned(),
-            owner_name: self.user().to_owned(),
+            admin_name: self.0.user().to_owned(),
+            owner_name: self.0.user().to_owned(),
             volume: volume.to_owned(),
             volume_acls: vec![AclEntry::new(AclType::World, "", VOLUME_RIGHTS).into()],
             ..Default::default()
         };
-        match self.create_volume_with(info).await {
+        match self.0.create_volume_with(info).await {
             Err(error) if error.om_status() == Some(Status::VolumeAlreadyExists) => Ok(()),
             created => created,
         }
@@ -122,7 +123,7 @@ impl Objects {
     /// Gives a user a private bucket in the S3 volume, and the right to reach it. May be repeated. The result names the
     /// bucket in its row, for [`create_first_keys`](Self::create_first_keys) and [`complete_user`](Self::complete_user).
     pub async fn prepare_user(
-        &self,
+        self,
         name: &str,
         volume: &str,
         bucket: Option<&str>,
@@ -147,7 +148,7 @@ impl Objects {
     }
 
     /// Creates a key for S3 and one for the console. A complete user gets only the kinds that it lacks.
-    pub async fn create_first_keys(&self, user: &UserSummary) -> Result<[Option<S3Key>; 2]> {
+    pub async fn create_first_keys(self, user: &UserSummary) -> Result<[Option<S3Key>; 2]> {
         let mut keys = [None, None];
         let kinds = [
             (KeyKind::Permanent, user.s3_keys),
@@ -170,7 +171,7 @@ impl Objects {
     }
 
     /// Records that the first secrets of a user were shown.
-    pub async fn complete_user(&self, user: &UserSummary) -> Result<()> {
+    pub async fn complete_user(self, user: &UserSummary) -> Result<()> {
         let request = SetUserRequest {
             user: user.name.clone(),
             bucket: Some(user.row.bucket.clone()),
@@ -179,9 +180,9 @@ impl Objects {
         self.set_user(request).await
     }
 
-    async fn ensure_own_bucket(&self, user: &UserSummary, volume: &str) -> Result<()> {
+    async fn ensure_own_bucket(self, user: &UserSummary, volume: &str) -> Result<()> {
         let bucket = &user.row.bucket;
-        let is_finalized = self.services().await?.layout_version() > LAYOUT_OF_0_5;
+        let is_finalized = self.0.services().await?.layout_version() > LAYOUT_OF_0_5;
         let new = NewBucket {
             owner: Some(user.name.clone()),
             settings: Vec::from_iter(is_finalized.then(|| UNDELETE.into())),
@@ -189,11 +190,11 @@ impl Objects {
             acls: Some(Vec::new()),
             ..Default::default()
         };
-        match self.create_bucket(volume, bucket, new).await {
+        match self.0.create_bucket(volume, bucket, new).await {
             Err(error) if error.om_status() == Some(Status::BucketAlreadyExists) => {}
             created => return created,
         }
-        let info = self.bucket_properties(volume, bucket).await?;
+        let info = self.0.bucket_properties(volume, bucket).await?;
         if info.owner() != user.name {
             return Err(refusal(format!(
                 "{volume}/{bucket} belongs to {}: name another bucket with --bucket",
@@ -208,14 +209,14 @@ impl Objects {
                 owner_name: Some(user.name.clone()),
                 ..Default::default()
             };
-            self.set_bucket_property(args).await?;
+            self.0.set_bucket_property(args).await?;
         }
         Ok(())
     }
 
-    async fn admit_to_volume(&self, user: &UserSummary, volume: &str) -> Result<()> {
+    async fn admit_to_volume(self, user: &UserSummary, volume: &str) -> Result<()> {
         let place = target(ObjectType::Volume, volume, "");
-        let (entries, owner) = self.acl(place).await?;
+        let (entries, owner) = self.0.acl(place).await?;
         if user.administrator || owner == user.name {
             return Ok(());
         }
@@ -223,8 +224,8 @@ impl Objects {
             let is_own = entry.r#type() == AclType::User && entry.name == user.name;
             if is_own && user.uid.is_some() && entry.id != user.uid {
                 // A mount needs the uid, which the OM gives only to a new entry.
-                self.edit_acl(place, AclEdit::Remove(entry)).await?;
-                self.edit_acl(place, AclEdit::Add(entry)).await?;
+                self.0.edit_acl(place, AclEdit::Remove(entry)).await?;
+                self.0.edit_acl(place, AclEdit::Add(entry)).await?;
             }
         }
         let identity = Identity {
@@ -240,14 +241,14 @@ impl Objects {
             self.check_closed_buckets(&identity, volume).await?;
         }
         let entry = AclEntry::new(AclType::User, &user.name, VOLUME_RIGHTS);
-        self.edit_acl(place, AclEdit::Add(&entry)).await.map(drop)
+        self.0.edit_acl(place, AclEdit::Add(&entry)).await.map(drop)
     }
 
     /// Refuses if only the volume keeps the user out of another's bucket that does not name the user.
-    async fn check_closed_buckets(&self, identity: &Identity, volume: &str) -> Result<()> {
+    async fn check_closed_buckets(self, identity: &Identity, volume: &str) -> Result<()> {
         let (mut page, user) = (Page::default(), &identity.user);
         loop {
-            let buckets = self.list_bucket_properties(volume, &page).await?;
+            let buckets = self.0.list_bucket_properties(volume, &page).await?;
             let Some(last) = buckets.last() else {
                 return Ok(());
             };
@@ -257,7 +258,10 @@ impl Objects {
                     continue;
                 }
                 let bucket = &info.bucket_name;
-                let (mut entries, _) = self.acl(target(ObjectType::Bucket, volume, bucket)).await?;
+                let (mut entries, _) = self
+                    .0
+                    .acl(target(ObjectType::Bucket, volume, bucket))
+                    .await?;
                 entries.retain(|it| matches!(it.r#type(), AclType::World | AclType::Group));
                 if identity.granted_by(&entries) != 0 {
                     return Err(refusal(format!(

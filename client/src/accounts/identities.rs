@@ -11,20 +11,21 @@ use ozone_proto::identity::{
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 
-use super::{Objects, call};
+use super::Accounts;
+use crate::objects::call;
 use crate::{ClientError, Result};
 
 /// Maximum number of users in one request.
 const USERS_PER_REQUEST: usize = 100;
 
-impl Objects {
-    async fn edit_identity(&self, edit: Edit) -> Result<()> {
+impl Accounts<'_> {
+    async fn edit_identity(self, edit: Edit) -> Result<()> {
         let request = EditIdentityRequest { edit: Some(edit) };
-        call!(self, EditIdentity, EditIdentity, request).map(drop)
+        call!(self.0, EditIdentity, EditIdentity, request).map(drop)
     }
 
     /// Adds a user, a group or a role. Refuses a name that is taken, also on the hosts of the OMs.
-    pub async fn add_identity(&self, holder: Holder) -> Result<()> {
+    pub async fn add_identity(self, holder: Holder) -> Result<()> {
         let holder = Some(holder);
         self.edit_identity(Edit::Add(Add {
             holder,
@@ -34,7 +35,7 @@ impl Objects {
     }
 
     /// Adds a group of the hosts' user database, so that it can have policies.
-    pub async fn add_group_of_hosts(&self, name: &str) -> Result<()> {
+    pub async fn add_group_of_hosts(self, name: &str) -> Result<()> {
         let holder = Some(Holder::new(Kind::Group, name));
         self.edit_identity(Edit::Add(Add {
             holder,
@@ -44,12 +45,12 @@ impl Objects {
     }
 
     /// Removes an empty group, or a user or a role with its keys, memberships and attachments.
-    pub async fn remove_identity(&self, holder: Holder) -> Result<()> {
+    pub async fn remove_identity(self, holder: Holder) -> Result<()> {
         self.edit_identity(Edit::Remove(holder)).await
     }
 
     /// Puts users or roles in a group, or takes them out. Each hundred are changed together.
-    pub async fn set_members(&self, group: &str, users: &[String], remove: bool) -> Result<()> {
+    pub async fn set_members(self, group: &str, users: &[String], remove: bool) -> Result<()> {
         for users in users.chunks(USERS_PER_REQUEST) {
             let (group, users) = (group.to_owned(), users.to_vec());
             self.edit_identity(Edit::Members(Members {
@@ -64,7 +65,7 @@ impl Objects {
 
     /// Stores a named policy about the buckets of `volume`. With `must_be_new`, refuses to replace another one.
     pub async fn set_policy(
-        &self,
+        self,
         name: &str,
         volume: &str,
         document: &str,
@@ -81,13 +82,13 @@ impl Objects {
     }
 
     /// Removes a named policy without holders.
-    pub async fn remove_policy(&self, name: &str) -> Result<()> {
+    pub async fn remove_policy(self, name: &str) -> Result<()> {
         self.edit_identity(Edit::RemovePolicy(name.to_owned()))
             .await
     }
 
     /// Attaches a named policy, or detaches it.
-    pub async fn attach_policy(&self, policy: &str, holder: Holder, remove: bool) -> Result<()> {
+    pub async fn attach_policy(self, policy: &str, holder: Holder, remove: bool) -> Result<()> {
         let (policy, holder) = (policy.to_owned(), Some(holder));
         self.edit_identity(Edit::Attachment(Attachment {
             policy,
@@ -98,7 +99,7 @@ impl Objects {
     }
 
     /// Returns all pages of a listing.
-    async fn list_identities(&self, kind: Listed, name: &str) -> Result<ListIdentitiesResponse> {
+    async fn list_identities(self, kind: Listed, name: &str) -> Result<ListIdentitiesResponse> {
         let mut all = ListIdentitiesResponse::default();
         loop {
             let last = all
@@ -112,7 +113,7 @@ impl Objects {
                 name: name.to_owned(),
                 ..Default::default()
             };
-            let page = call!(self, ListIdentities, ListIdentities, request)?;
+            let page = call!(self.0, ListIdentities, ListIdentities, request)?;
             all.groups.extend(page.groups);
             all.policies.extend(page.policies);
             if !page.more {
@@ -122,41 +123,41 @@ impl Objects {
     }
 
     /// Lists the groups without their members.
-    pub async fn list_groups(&self) -> Result<Vec<Group>> {
+    pub async fn list_groups(self) -> Result<Vec<Group>> {
         Ok(self.list_identities(Listed::Groups, "").await?.groups)
     }
 
     /// Returns a group with its members.
-    pub async fn info_group(&self, name: &str) -> Result<Option<Group>> {
+    pub async fn info_group(self, name: &str) -> Result<Option<Group>> {
         let found = self.list_identities(Listed::Groups, name).await?;
         Ok(found.groups.into_iter().find(|it| it.name == name))
     }
 
     /// Lists the named policies with their holders.
-    pub async fn list_policies(&self) -> Result<Vec<NamedPolicy>> {
+    pub async fn list_policies(self) -> Result<Vec<NamedPolicy>> {
         Ok(self.list_identities(Listed::Policies, "").await?.policies)
     }
 
     /// Lists the rules that let users into a bucket, and tells whether there are too many for that. Its owner may ask.
-    pub async fn list_grants(&self, volume: &str, bucket: &str) -> Result<(Vec<Grant>, bool)> {
+    pub async fn list_grants(self, volume: &str, bucket: &str) -> Result<(Vec<Grant>, bool)> {
         let request = ListIdentitiesRequest {
             kind: Listed::Grants.into(),
             volume: volume.to_owned(),
             bucket: bucket.to_owned(),
             ..Default::default()
         };
-        let reply = call!(self, ListIdentities, ListIdentities, request)?;
+        let reply = call!(self.0, ListIdentities, ListIdentities, request)?;
         Ok((reply.grants, reply.more))
     }
 
     /// Returns a named policy with its holders.
-    pub async fn info_policy(&self, name: &str) -> Result<Option<NamedPolicy>> {
+    pub async fn info_policy(self, name: &str) -> Result<Option<NamedPolicy>> {
         let found = self.list_identities(Listed::Policies, name).await?;
         Ok(found.policies.into_iter().find(|it| it.name == name))
     }
 
     /// Lets the OMs read the administrators and the accounts of `users` anew. Returns the points on which their hosts differ.
-    pub async fn sync_identities(&self, users: &[String]) -> Result<SyncIdentitiesResponse> {
+    pub async fn sync_identities(self, users: &[String]) -> Result<SyncIdentitiesResponse> {
         let mut all = SyncIdentitiesResponse::default();
         for users in users
             .chunks(USERS_PER_REQUEST)
@@ -165,7 +166,7 @@ impl Objects {
             let request = SyncIdentitiesRequest {
                 users: users.to_vec(),
             };
-            let reply = call!(self, SyncIdentities, SyncIdentities, request)?;
+            let reply = call!(self.0, SyncIdentities, SyncIdentities, request)?;
             (all.is_recorded, all.recent_users) = (reply.is_recorded, reply.recent_users);
             for line in reply.differences {
                 if !all.differences.contains(&line) {
@@ -178,9 +179,9 @@ impl Objects {
 
     /// Tells why a user may or may not take some actions.
     pub async fn explain_access(
-        &self,
+        self,
         request: ExplainAccessRequest,
     ) -> Result<ExplainAccessResponse> {
-        call!(self, ExplainAccess, ExplainAccess, request)
+        call!(self.0, ExplainAccess, ExplainAccess, request)
     }
 }
