@@ -1,6 +1,6 @@
 # Builds, runs and tests Ozone. `make help` lists the targets.
 #
-# See docs/internals/building.md for build times.
+# See CONTRIBUTING.md for build times.
 SHELL := /bin/bash
 DIR ?= $(HOME)/ozone
 MOUNT ?= $(DIR)/mnt

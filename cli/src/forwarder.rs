@@ -1,4 +1,4 @@
-//! `ozone forwarder`: offers a gateway's container endpoint by plain HTTP on this host (docs/guide/sign-in.md).
+//! `ozone forwarder`: offers a gateway's container endpoint by plain HTTP on this host (docs/operations/users.md).
 //!
 //! Some clients trust no private authority for that endpoint. The forwarder has no credentials, and keeps no key.
 

@@ -1,4 +1,4 @@
-//! `ozone issuer`: the issuers of OpenID Connect, and the rules for their claims (docs/guide/sign-in.md).
+//! `ozone issuer`: the issuers of OpenID Connect, and the rules for their claims (docs/operations/users.md).
 
 use std::path::PathBuf;
 use std::time::Duration;

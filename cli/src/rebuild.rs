@@ -12,7 +12,7 @@ use crate::{output, recover};
 
 const KEPT_AUTHORITY: &str = "The certificate authority is kept.";
 const NEW_AUTHORITY: &str = "A new certificate authority is created. With security on, every host then needs new certificates: \
-                             see docs/operations/disaster-recovery.md. A copy of scm/ca or scm/sub-ca avoids that.";
+                             see docs/operations/recovery.md. A copy of scm/ca or scm/sub-ca avoids that.";
 
 /// `data_dir`: a data directory of any datanode.
 pub(crate) async fn scm(options: ScmOptions, data_dir: PathBuf, dry_run: bool) -> Result<()> {

@@ -178,7 +178,7 @@ pub(crate) fn print_next_steps(service: &str) -> Result<()> {
         "Done. Next:\n\
          1. Start this {name}, and the other services if they have stopped.\n\
          2. Run `ozone admin fsck`, and then `ozone admin fsck --accept-losses`.\n\
-         3. Add the other {name}s: see \"Adding the other members\" in docs/operations/disaster-recovery.md."
+         3. Add the other {name}s: see \"Adding the other members\" in docs/operations/recovery.md."
     ))
 }
 

@@ -1,4 +1,4 @@
-//! Reads the journal of a bucket (docs/guide/history.md).
+//! Reads the journal of a bucket (docs/guide/undelete.md).
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,7 +1,7 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!--
   Template for a cluster with three or more datanodes. Copy it to ozone-site.xml on every machine, and substitute host
-  names for SCM, OM and THIS-MACHINE. /usr/share/doc/ozone/docs/operations/packaging.md has the commands that create
+  names for SCM, OM and THIS-MACHINE. /usr/share/doc/ozone/docs/operations/installation.md has the commands that create
   the two certificate files.
 -->
 <configuration>

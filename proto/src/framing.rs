@@ -1,4 +1,4 @@
-//! The places of content among the tags of authenticated encryption (docs/adr/0072). No key is needed to find them.
+//! The places of content among the tags of authenticated encryption (docs/design/security.md). No key is needed to find them.
 //!
 //! An offset is always that of a stored byte, in a block or an inline value. A length counts only content.
 

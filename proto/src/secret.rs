@@ -1,4 +1,4 @@
-//! The ciphers of file content and of its secrets (docs/adr/0072).
+//! The ciphers of file content and of its secrets (docs/design/security.md).
 //!
 //! Nonces and counters start at zero, because each writer has its own random key and uses each position of its stream once.
 //! The ciphertext does not depend on the block, so a writer resends a chunk to another block unchanged.
@@ -30,7 +30,7 @@ const SALT_BYTES: usize = 16;
 pub enum Suite {
     /// Those of the data that release 0.4.0 has written.
     Legacy,
-    /// Those of docs/adr/0072.
+    /// Those of docs/design/security.md.
     #[default]
     Authenticated,
 }

@@ -1,4 +1,4 @@
-//! The ids of versions, and the addresses by which requests name them (docs/adr/0050).
+//! The ids of versions, and the addresses by which requests name them (docs/design/metadata.md).
 
 use std::fmt;
 use std::ops::RangeInclusive;

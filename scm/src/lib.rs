@@ -9,7 +9,7 @@
 //! [`replication`], [`deleted_blocks::progress`], [`block::choose`]); the [`coordinator`] and a few workers execute
 //! them.
 //!
-//! A module imports only from the modules below it (docs/internals/scm-and-datanodes.md). [`server::assembly`] connects
+//! A module imports only from the modules below it (docs/design/repair.md). [`server::assembly`] connects
 //! their components.
 //!
 //! [`init`] or [`bootstrap`] formats the directories, and [`ScmServer::start`] runs an SCM in this process.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Follows docs/guide/kubernetes-volumes.md on the node of node.sh, which has the release `ozone`. test.sh runs this.
+# Follows docs/operations/kubernetes.md on the node of node.sh, which has the release `ozone`. test.sh runs this.
 #
 # The node has no images of the CSI sidecars, and no snapshot API. So this script makes their calls to the controller plugin,
 # and creates the PersistentVolumes. The kubelet's calls are real.

@@ -1,4 +1,4 @@
-"""Moves from a real MinIO, as docs/guide/moving-in.md describes it."""
+"""Moves from a real MinIO, as docs/guide/migration.md describes it."""
 
 import atexit
 import base64

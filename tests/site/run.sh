@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a function of these scripts, or any command: `run.sh COMMAND...`. See docs/internals/site-test.md.
+# Runs a function of these scripts, or any command: `run.sh COMMAND...`. See docs/design/testing.md.
 set -Eeuo pipefail
 shopt -s inherit_errexit
 umask 022

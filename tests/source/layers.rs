@@ -1,4 +1,4 @@
-//! Dependencies point down, as docs/internals/architecture.md draws them, and three libraries have one owner each.
+//! Dependencies point down, as docs/design/architecture.md draws them, and three libraries have one owner each.
 
 use std::collections::BTreeMap;
 use std::process::Command;

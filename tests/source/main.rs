@@ -12,7 +12,6 @@ mod long;
 mod metrics;
 mod mount_router;
 mod om_dispatch;
-mod phrases;
 mod protoc;
 
 use std::fs;

@@ -1,4 +1,4 @@
-//! Only the mount's router decides which tree an inode or a handle belongs to (docs/adr/0010).
+//! Only the mount's router decides which tree an inode or a handle belongs to (docs/design/caching.md).
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Only the OM's registry and `om/src/ops/special.rs` switch on the type of a request (docs/adr/0105). Other code may
+//! Only the OM's registry and `om/src/ops/special.rs` switch on the type of a request (docs/design/metadata.md). Other code may
 //! only construct requests.
 
 use std::fs;
@@ -67,7 +67,7 @@ fn only_the_registry_switches_on_the_request_type() {
     let files = ["om/src", "om/rules/src", "client/src"].map(|dir| source_files(&root.join(dir)));
     for file in files.concat() {
         let name = file.to_string_lossy();
-        // The translation of a mount's messages has no access to the registry (docs/adr/0069).
+        // The translation of a mount's messages has no access to the registry (docs/design/metadata.md).
         if name.contains("client/src/om/directories/")
             || name.ends_with("om/src/ops/special.rs")
             || name.ends_with("_test.rs")

@@ -1,4 +1,4 @@
-//! The passes of a check (docs/adr/0020). A shortage is only a suspect until it has lasted for `--settle`.
+//! The passes of a check (docs/design/repair.md). A shortage is only a suspect until it has lasted for `--settle`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;

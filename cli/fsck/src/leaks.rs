@@ -1,4 +1,4 @@
-//! `--delete-leaked`: deletes the blocks that a whole check has proved leaked (docs/adr/0020).
+//! `--delete-leaked`: deletes the blocks that a whole check has proved leaked (docs/design/repair.md).
 
 use anyhow::{Result, bail};
 

@@ -1,4 +1,4 @@
-//! `ozone admin fsck`: compares the OM's extents with the blocks that the datanodes have (docs/operations/fsck.md).
+//! `ozone admin fsck`: compares the OM's extents with the blocks that the datanodes have (docs/operations/recovery.md).
 
 mod check;
 mod cluster;

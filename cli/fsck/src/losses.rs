@@ -1,4 +1,4 @@
-//! `--accept-losses`: the operator's agreement that ends the suspension of deletion after a restore (docs/adr/0041).
+//! `--accept-losses`: the operator's agreement that ends the suspension of deletion after a restore (docs/design/raft.md).
 
 use std::collections::BTreeSet;
 

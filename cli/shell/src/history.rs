@@ -1,4 +1,4 @@
-//! `ozone history`: prints the journal of a bucket for one path (docs/guide/history.md).
+//! `ozone history`: prints the journal of a bucket for one path (docs/guide/undelete.md).
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `ozone host publish`, and the same options of `ozone init` and `ozone join` (docs/operations/https.md).
+//! `ozone host publish`, and the same options of `ozone init` and `ozone join` (docs/operations/security.md).
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

@@ -104,7 +104,7 @@ pub(crate) fn init(args: &InitArgs, given: &Config) -> Result<()> {
     if restore.is_requested() {
         output::line(
             "Deletion is suspended. Join all other hosts, run `ozone admin fsck`, and continue with \"All managers are \
-             lost\" in docs/operations/disaster-recovery.md.",
+             lost\" in docs/operations/recovery.md.",
         )?;
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! `ozone mount`: serves a cluster as a FUSE filesystem.
 //!
 //! The command is the [`guard`], which holds the connection to the kernel. It runs the same command line again as the
-//! [`server`], and replaces that process after a crash and for an upgrade (docs/adr/0090).
+//! [`server`], and replaces that process after a crash and for an upgrade (docs/design/caching.md).
 
 mod channel;
 pub(crate) mod deaths;

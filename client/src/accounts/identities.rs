@@ -1,4 +1,4 @@
-//! Groups, roles and named policies, and the explanation of a decision (docs/adr/0113).
+//! Groups, roles and named policies, and the explanation of a decision (docs/design/security.md).
 
 use ozone_proto::identity::edit_identity_request::{Add, Attachment, Edit, Members, SetPolicy};
 use ozone_proto::identity::holder::Kind;

@@ -1,4 +1,4 @@
-//! The records of users, and the steps that make a new user ready (docs/adr/0086). All calls are for administrators.
+//! The records of users, and the steps that make a new user ready (docs/design/security.md). All calls are for administrators.
 
 use std::collections::BTreeMap;
 

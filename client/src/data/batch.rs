@@ -1,4 +1,4 @@
-//! Reads many small files with few requests (docs/adr/0030).
+//! Reads many small files with few requests (docs/design/data-path.md).
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! Reads blocks through a local cache (docs/adr/0031).
+//! Reads blocks through a local cache (docs/design/caching.md).
 //!
 //! A page is the part of an extent between two multiples of [`PAGE_BYTES`] in its file. Its key is its address in the block.
 //! The bytes at an address never change, so pages need no invalidation. They hold the stored bytes, which may be encrypted.

@@ -1,4 +1,4 @@
-//! Group commit of small uploads (docs/adr/0076). The uploads that complete while a group is being stored form the next
+//! Group commit of small uploads (docs/design/data-path.md). The uploads that complete while a group is being stored form the next
 //! group. They share one lookup of the bucket, one block and its flushes. Each then commits its own key.
 //!
 //! Example: a gateway stores upload A at once, in a new block. Meanwhile B and C arrive. When A is durable, their group

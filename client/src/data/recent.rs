@@ -1,4 +1,4 @@
-//! Keeps recently read ranges of blocks in memory, for readers without a page cache (docs/adr/0100).
+//! Keeps recently read ranges of blocks in memory, for readers without a page cache (docs/design/caching.md).
 //!
 //! The bytes at an address never change, so an entry needs no invalidation. A read is as fresh as its extent map.
 

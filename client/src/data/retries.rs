@@ -1,4 +1,4 @@
-//! The rule for unreachable data: wait until the client's deadline, which a hard mount does not have (docs/adr/0066).
+//! The rule for unreachable data: wait until the client's deadline, which a hard mount does not have (docs/design/caching.md).
 
 use std::time::Duration;
 

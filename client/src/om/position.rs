@@ -1,4 +1,4 @@
-//! The newest position of the OM that this client has seen. An OM that has lost it refuses the client (docs/adr/0041).
+//! The newest position of the OM that this client has seen. An OM that has lost it refuses the client (docs/design/raft.md).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

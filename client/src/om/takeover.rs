@@ -1,4 +1,4 @@
-//! Lets one process continue the calls of another that has died (docs/adr/0090).
+//! Lets one process continue the calls of another that has died (docs/design/caching.md).
 //!
 //! Suppose that a mount's server sends a rename as call 7, and dies. Its successor sends an empty batch as call 7. If the OM
 //! has applied the rename, the retry cache returns its reply. Otherwise the batch takes the id, and a late rename has no effect.

@@ -1,7 +1,7 @@
 //! Frees dead ranges of a block: first the rows record its dead windows durably, then the file gets holes.
 //!
 //! SCM repeats a trim until both steps have succeeded. A window never comes back to life, so a replica may also adopt
-//! the dead windows of another (docs/adr/0024-trimmed-blocks.md).
+//! the dead windows of another (docs/design/snapshots.md).
 
 use std::io;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Divides the memory for commands and their data among the clients (docs/adr/0065-flow-control.md).
+//! Divides the memory for commands and their data among the clients (docs/design/data-path.md).
 //!
 //! Each disk has its own pools, so a hung disk holds up no other. No request waits for memory, so pipelines cannot deadlock.
 //! A read does wait, for responses that need only their disk and their reader. Reads that need other datanodes have a

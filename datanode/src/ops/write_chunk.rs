@@ -6,7 +6,7 @@
 //! A member with a stalled disk skips its write if the others form a quorum, and fetches the data later. Otherwise it
 //! waits, so that slow disks on all members cause a delay and not an error.
 //!
-//! A chunk can carry its commit (docs/adr/0075). Leader A forwards it to B, and B to C. Each fsyncs it, and says so in its
+//! A chunk can carry its commit (docs/design/data-path.md). Leader A forwards it to B, and B to C. Each fsyncs it, and says so in its
 //! response, and A proposes the commit at once. If the fsync of C is late, C responds without it. A then asks all members
 //! as for a PutBlock, and proceeds with the answers of A and B.
 

@@ -1,4 +1,4 @@
-//! The length of a block that its writer may still extend, and the fencing of that writer (docs/adr/0034).
+//! The length of a block that its writer may still extend, and the fencing of that writer (docs/design/data-path.md).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Limits the commands of one stream (docs/adr/0065-flow-control.md).
+//! Limits the commands of one stream (docs/design/data-path.md).
 //!
 //! Commands queue for their disk, so a hung disk holds up no other.
 

@@ -1,4 +1,4 @@
-//! The commands of callers without a certificate, such as Apache Ozone's Java client (docs/adr/0036).
+//! The commands of callers without a certificate, such as Apache Ozone's Java client (docs/design/security.md).
 //!
 //! A command must be for one block, and have a client's token for that block. The command itself checks the token's mode
 //! and ranges. The token is verified before the command is decoded, which can take a hundred times its size in memory.

@@ -1,4 +1,4 @@
-//! Answers the probes with which SCM obtains a current report (docs/adr/0016-health-by-evidence.md).
+//! Answers the probes with which SCM obtains a current report (docs/design/repair.md).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -17,7 +17,7 @@ const POSITIONS: Table<String, Raw> = Table::new("positions");
 const FLUSHES: Table<String, u64> = Table::new("flushes");
 /// `<pipeline>/<container>`: the containers created on this datanode.
 const CONTAINERS: Table<String, Raw> = Table::new("containers");
-/// `saved/<container>`. Shares a column family, like each later table (docs/adr/0045).
+/// `saved/<container>`. Shares a column family, like each later table (docs/design/raft.md).
 const SAVED: Table<String, SavedCommits> = Table::new("containers");
 const SAVED_PREFIX: &str = "saved/";
 

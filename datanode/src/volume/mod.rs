@@ -1,4 +1,4 @@
-//! The data volumes of a datanode: identity, health and free space (docs/adr/0018-disk-identities.md).
+//! The data volumes of a datanode: identity, health and free space (docs/design/repair.md).
 
 mod disk_metrics;
 mod drain;

@@ -1,4 +1,4 @@
-# See docs/guide/kubernetes-volumes.md.
+# See docs/operations/kubernetes.md.
 
 # The image of Ozone, with a tag that names its version.
 image: ""

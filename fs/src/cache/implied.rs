@@ -1,4 +1,4 @@
-//! The permissions that the kernel sees on a directory that follows its parent (docs/guide/rights.md).
+//! The permissions that the kernel sees on a directory that follows its parent (docs/guide/permissions.md).
 //!
 //! They only reflect the rule, from cached rows. The OM confirms each call that depends on them.
 

@@ -1,4 +1,4 @@
-//! The validity of the mount's leases (docs/internals/leases.md). The mount may cache a reply that the OM marks as leased, until
+//! The validity of the mount's leases (docs/design/caching.md). The mount may cache a reply that the OM marks as leased, until
 //! it is invalidated or renewals stop.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Returns the leases that the mount no longer uses (docs/adr/0101).
+//! Returns the leases that the mount no longer uses (docs/design/caching.md).
 //!
 //! A return names a reply of the OM, and ends only the leases from before it. The mount first stops using those in memory,
 //! also in replies that are still on their way, and then waits until the kernel's names and attributes have expired. So a

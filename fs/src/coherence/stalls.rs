@@ -1,4 +1,4 @@
-//! Reports the recalled files whose data takes long to reach the datanodes (docs/adr/0103).
+//! Reports the recalled files whose data takes long to reach the datanodes (docs/design/caching.md).
 //!
 //! Suppose that mount A cannot send a file, and a user on mount B runs `ls -l`. The recall has stopped A from buffering
 //! further writes, so the size that the file will have is known. A reports it, and the OM shows it to B.

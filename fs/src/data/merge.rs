@@ -1,4 +1,4 @@
-//! The write-back of mapped pages that may lack other writes: it merges their stores into the file, or fails (docs/adr/0097).
+//! The write-back of mapped pages that may lack other writes: it merges their stores into the file, or fails (docs/design/caching.md).
 
 use std::ops::Range;
 use std::sync::Arc;

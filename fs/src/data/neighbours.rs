@@ -1,4 +1,4 @@
-//! Read-ahead across small files (docs/adr/0030). A program that reads the files of a directory in the order of its
+//! Read-ahead across small files (docs/design/data-path.md). A program that reads the files of a directory in the order of its
 //! listing, as `tar`, `grep -r` and `cp -r` do, finds the next ones already fetched. In any other order, it finds their
 //! extent maps.
 

@@ -1,4 +1,4 @@
-//! Publication: the one step that a file of an object store has beyond those of any file (docs/adr/0069). Its commits go to a
+//! Publication: the one step that a file of an object store has beyond those of any file (docs/design/metadata.md). Its commits go to a
 //! draft at the OM, which mounts share. Other clients see the old object until a mount publishes that draft.
 
 use std::sync::Arc;

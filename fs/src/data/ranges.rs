@@ -1,4 +1,4 @@
-//! Asks the OM for the right to buffer a write (docs/adr/0068).
+//! Asks the OM for the right to buffer a write (docs/design/caching.md).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Write-through, for a write that gets no delegation or is near a quota: it is committed before it returns, and the OM
-//! chooses the offset of an append (docs/adr/0068).
+//! chooses the offset of an append (docs/design/caching.md).
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Decides which pages may evict others (docs/adr/0073). This module does no I/O.
+//! Decides which pages may evict others (docs/design/data-path.md). This module does no I/O.
 //!
 //! A round ends when nearly all room of the cache has been used, by hits or by new pages. A full cache admits a page at its
 //! second miss in one round: that page is then in more demand than some of the cached ones.

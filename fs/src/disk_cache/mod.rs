@@ -1,4 +1,4 @@
-//! The cache of block data on a local disk (docs/adr/0031).
+//! The cache of block data on a local disk (docs/design/caching.md).
 //!
 //! The cache has its own threads, and callers wait for them with a timeout. A failed or hanging disk thus only sends
 //! reads to the datanodes.

@@ -1,4 +1,4 @@
-//! Requests whose callers were killed while they waited (docs/adr/0066).
+//! Requests whose callers were killed while they waited (docs/design/caching.md).
 //!
 //! The kernel keeps a killed thread until the mount replies. The mount replies EINTR, which no program sees. The work
 //! continues, because the OM may have received a part of it.

@@ -1,4 +1,4 @@
-//! Busy polling of the FUSE device while one thread calls in a tight loop (docs/adr/0013).
+//! Busy polling of the FUSE device while one thread calls in a tight loop (docs/design/caching.md).
 //!
 //! Waking a sleeping reader costs as much as a request that is served from memory. So one reader polls for the next
 //! request, and the others park, because the kernel would wake them in vain. Correctness never depends on this: parked

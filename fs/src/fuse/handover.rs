@@ -1,4 +1,4 @@
-//! Passes the kernel's connection from one server to the next (docs/adr/0090).
+//! Passes the kernel's connection from one server to the next (docs/design/caching.md).
 
 use std::fs::File;
 use std::io;

@@ -1,4 +1,4 @@
-//! Keeps reads of unreachable data from filling the kernel's background slots (docs/adr/0066).
+//! Keeps reads of unreachable data from filling the kernel's background slots (docs/design/caching.md).
 //!
 //! Each read-ahead takes a slot, and without a free one no file can be read. A read-ahead may fail: a thread that needs
 //! the page then requests it itself, which takes no slot. That second request must not fail, and looks the same. But

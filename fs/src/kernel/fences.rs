@@ -1,4 +1,4 @@
-//! Removal of names from the kernel, also while their directory is locked (docs/adr/0099).
+//! Removal of names from the kernel, also while their directory is locked (docs/design/caching.md).
 //!
 //! `INVAL_ENTRY` needs the directory's lock. Suppose that a process on mount A holds it for a create, which waits for
 //! mount B's acknowledgement, while B's create waits for A's. A then *fences* the directory: it invalidates the
@@ -7,7 +7,7 @@
 //! name has expired. The other names stay in the kernel.
 //!
 //! A fence also lets a mount return a directory whose names are still valid in the kernel. No notice reports their changes
-//! then, so each path through the directory compares them with a listing (docs/adr/0101).
+//! then, so each path through the directory compares them with a listing (docs/design/caching.md).
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::pending;

@@ -1,4 +1,4 @@
-//! The ledger: the state that the next server of a mount needs, in a memory file that the guard holds (docs/adr/0090).
+//! The ledger: the state that the next server of a mount needs, in a memory file that the guard holds (docs/design/caching.md).
 //!
 //! Each component keeps its own records current, and restores itself from them. A record precedes the reply that relies on
 //! it. Records are protobuf messages, which the next release reads too: never reuse a kind or a field number.

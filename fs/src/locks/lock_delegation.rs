@@ -1,4 +1,4 @@
-//! Lock delegations: the only mount that locks a file grants its locks in memory (docs/adr/0102).
+//! Lock delegations: the only mount that locks a file grants its locks in memory (docs/design/caching.md).
 //!
 //! The delegation is durable and lasts as long as the session, so a lock in memory is as safe as one in the OM's table.
 

@@ -1,5 +1,5 @@
 //! `flock`, `fcntl` and OFD locks. The mount decides conflicts among its own processes, the OM those between mounts.
-//! A lock lasts as long as the mount's session. See "File locks" in docs/internals/leases.md.
+//! A lock lasts as long as the mount's session. See "File locks" in docs/design/caching.md.
 
 mod lock_delegation;
 mod lost;

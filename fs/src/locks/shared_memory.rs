@@ -1,4 +1,4 @@
-//! Keeps a database that uses a mapping as shared memory on one mount at a time (docs/adr/0097).
+//! Keeps a database that uses a mapping as shared memory on one mount at a time (docs/design/caching.md).
 //!
 //! Each process with such a database holds a shared lock on one byte of the mapped file: its *presence lock*. The mount stores
 //! that lock at the OM as an exclusive one. The OM compares only the locks of different mounts.

@@ -1,4 +1,4 @@
-//! Writes the stores of a mapping back before another mount can take their lock (docs/adr/0097).
+//! Writes the stores of a mapping back before another mount can take their lock (docs/design/caching.md).
 //!
 //! FUSE offers that only by dropping the file's pages. So the mount first asks `/proc` in which files the former holder has any
 //! stores. A lock may guard other files than its own, so all files of the mount count.

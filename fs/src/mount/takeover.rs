@@ -1,4 +1,4 @@
-//! Serves a mount that another process has served before, and leaves one to the next (docs/adr/0090).
+//! Serves a mount that another process has served before, and leaves one to the next (docs/design/caching.md).
 
 use std::ffi::OsString;
 use std::fs::File;

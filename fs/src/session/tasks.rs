@@ -1,4 +1,4 @@
-//! The background tasks of a mount, which fail together (docs/adr/0060).
+//! The background tasks of a mount, which fail together (docs/design/architecture.md).
 
 use futures::future::BoxFuture;
 use ozone_common::supervisor::Supervisor;

@@ -1,4 +1,4 @@
-//! `-o rights=om`: the OM decides about each call instead of the kernel (docs/guide/rights.md).
+//! `-o rights=om`: the OM decides about each call instead of the kernel (docs/guide/permissions.md).
 //!
 //! A change goes to the OM at once, under its caller's name, or is [approved](crate::write_back::approvals) there before
 //! it is buffered. A call that the mount could serve from its cache asks first.

@@ -1,4 +1,4 @@
-//! After a restore, nothing that a mount holds is valid. It therefore replaces its whole [`Vfs`] (docs/adr/0041).
+//! After a restore, nothing that a mount holds is valid. It therefore replaces its whole [`Vfs`] (docs/design/raft.md).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Selects the calls about which the OM decides after the kernel has allowed them (docs/adr/0071).
+//! Selects the calls about which the OM decides after the kernel has allowed them (docs/design/caching.md).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Routes each call to the [`Tree`] that owns its inode or handle (docs/adr/0010).
+//! Routes each call to the [`Tree`] that owns its inode or handle (docs/design/caching.md).
 //!
 //! Only this file knows all kinds of trees: which numbers they own, the directories where one tree leads into another,
 //! and the errors for operations across trees. Dispatch is static and allocates nothing.

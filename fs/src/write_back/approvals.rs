@@ -1,5 +1,5 @@
 //! Write-back with `rights=om`: the OM checks and audits each change by a read, before the mount buffers it. Any other
-//! outcome makes the change synchronous, so the OM also words each refusal (docs/guide/rights.md).
+//! outcome makes the change synchronous, so the OM also words each refusal (docs/guide/permissions.md).
 //!
 //! Invariant: no queued change alters the rights below a directory that the OM knows. Renames, links and the attributes of
 //! directories are therefore never buffered.

@@ -1,4 +1,4 @@
-//! Opens without a request to the OM, under a read delegation (docs/adr/0029).
+//! Opens without a request to the OM, under a read delegation (docs/design/caching.md).
 //!
 //! The OM revokes the delegation before another client may write or remove the file, and until then need not know that
 //! the file is open. The mount reports the files that are still open a moment later, before it acknowledges a revocation

@@ -1,4 +1,4 @@
-//! Decides whether a write may be buffered, and tracks write delegations (docs/adr/0068).
+//! Decides whether a write may be buffered, and tracks write delegations (docs/design/caching.md).
 
 use std::ops::Range;
 use std::sync::Arc;

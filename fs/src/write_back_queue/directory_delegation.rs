@@ -43,9 +43,9 @@ pub(super) struct Delegations {
     recalled_at: u64,
     /// Epoch of the end of the last session. No delegation covers the parts from before it.
     expired_at: u64,
-    /// The files with a row delegation (docs/adr/0029), each with the epoch of its create.
+    /// The files with a row delegation (docs/design/caching.md), each with the epoch of its create.
     rows: HashMap<u64, u64>,
-    /// The files with a row delegation that covers all their names (docs/adr/0100), each with the epoch of its request.
+    /// The files with a row delegation that covers all their names (docs/design/caching.md), each with the epoch of its request.
     link_rows: HashMap<u64, u64>,
     /// The files whose release is under way, and the epoch at which the last one ended.
     releasing: HashSet<u64>,

@@ -1,4 +1,4 @@
-//! Detects that several users change files at the same time (docs/adr/0087).
+//! Detects that several users change files at the same time (docs/design/metadata.md).
 //!
 //! Two users meet when one queues a change behind an unanswered change of the other. Root makes a directory, and Ann then
 //! unpacks into it: they meet once, and no call waits behind Ann. Bob floods the queue, and Ann saves a file: they meet before

@@ -1,4 +1,4 @@
-//! A synchronous create that shares the command of the queued changes before it (docs/adr/0029).
+//! A synchronous create that shares the command of the queued changes before it (docs/design/caching.md).
 
 use std::sync::{Arc, Weak};
 

@@ -1,4 +1,4 @@
-//! Divides a limited resource, such as memory or running requests, among users (ADR 87).
+//! Divides a limited resource, such as memory or running requests, among users (docs/design/metadata.md).
 //!
 //! A user may hold at most seven times the part that stays free. So a sole user gets seven eighths, floods get equal parts, and
 //! something is left for a user that arrives later. The places in the queue are divided by the same rule.

@@ -1,4 +1,4 @@
-//! The allocator, which also pools the buffers of file data (docs/adr/0077-fewer-copies.md).
+//! The allocator, which also pools the buffers of file data (docs/design/data-path.md).
 //!
 //! jemalloc gives each thread an arena, and returns free memory to the system within a second. A stream allocates on
 //! changing threads and in bursts, so most of its buffers would be fresh pages. Large allocations therefore share one

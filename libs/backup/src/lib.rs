@@ -1,4 +1,4 @@
-//! Backups of the metadata of an OM or SCM (docs/adr/0040-backups.md).
+//! Backups of the metadata of an OM or SCM (docs/design/raft.md).
 //!
 //! A [`Repository`] is a directory or a prefix in an S3 store. It holds a [`Series`] for each member, which only that
 //! member writes. [`Backups`] takes the backups of a running member, and [`Restore`] puts one back into a stopped one.

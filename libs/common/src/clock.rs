@@ -28,7 +28,7 @@ pub fn implausible_ms(earlier_ms: u64, later_ms: u64, known_ms: u64) -> u64 {
         .saturating_sub(PLAUSIBLE_GAP.as_millis() as u64)
 }
 
-/// Pacing. The periods of an idle process are multiples of this, so that its checks share their wake-ups (docs/adr/0078).
+/// Pacing. The periods of an idle process are multiples of this, so that its checks share their wake-ups (docs/design/architecture.md).
 pub const TICK: Duration = Duration::from_millis(250);
 
 /// Returns the time until the next multiple of `period` in the life of this process: at most `period`, and possibly far

@@ -1,4 +1,4 @@
-//! Reversible spellings for the names that an interface cannot carry (docs/guide/names.md).
+//! Reversible spellings for the names that an interface cannot carry (docs/guide/consistency.md).
 //!
 //! A listing that left such names out would let a copy succeed without them. Each escape contains [`MARK`], and a name that
 //! already looks like an escape is escaped itself, so two names never share a spelling. All other names stay as they are.

@@ -1,4 +1,4 @@
-//! Starts lasting tasks and threads, and reports the first one that panics (docs/adr/0060).
+//! Starts lasting tasks and threads, and reports the first one that panics (docs/design/architecture.md).
 //!
 //! A task is lasting if later requests rely on it: a loop, a listener, the consumer of a queue. Its panic would leave
 //! a process that looks healthy and no longer does that work. The task of one request needs no supervisor, because its

@@ -1,4 +1,4 @@
-//! The settings that a cluster stores for all its hosts (ADR 84): their keys, their rules, and a host's copy of them.
+//! The settings that a cluster stores for all its hosts (docs/design/metadata.md): their keys, their rules, and a host's copy of them.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

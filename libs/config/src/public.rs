@@ -1,4 +1,4 @@
-//! The public names and addresses of S3 and the console (docs/operations/https.md).
+//! The public names and addresses of S3 and the console (docs/operations/security.md).
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

@@ -4,7 +4,7 @@
 use super::Config;
 use super::error::{ConfigError, Source};
 
-const USE_ACLS: &str = "use ACLs or a bucket policy (docs/guide/rights.md)";
+const USE_ACLS: &str = "use ACLs or a bucket policy (docs/guide/permissions.md)";
 const USE_PROXY: &str = "put a proxy in front of the HTTP ports (docs/operations/security.md)";
 const USE_ADDRESS: &str = "name the host in the address of the server";
 const USE_DISKS: &str = "encrypt the disks of the servers";
@@ -32,7 +32,7 @@ const RESTRICTIONS: &[(&str, &[&str], &str)] = &[
     ("ozone.secret.s3.store.provider", &["org.apache.hadoop.ozone.om.s3.LocalS3StoreProvider"], USE_DISKS),
     ("ozone.security.crypto.compliance.mode", &["unrestricted"], "check the algorithms in docs/operations/security.md"),
     (".permissions", &["755", "775", "777"], "set the mode of the directory with chmod"),
-    ("ozone.http.policy", &["HTTP_ONLY", "HTTP_AND_HTTPS"], "set ozone.web.tls.enabled, and put a proxy in front of the ports for metrics (docs/operations/https.md)"),
+    ("ozone.http.policy", &["HTTP_ONLY", "HTTP_AND_HTTPS"], "set ozone.web.tls.enabled, and put a proxy in front of the ports for metrics (docs/operations/security.md)"),
     ("ozone.http.filter.initializers", &[], USE_PROXY),
     ("ozone.https.client.need-auth", &["false"], USE_PROXY),
     ("ozone.security.http.kerberos.enabled", &["false"], USE_PROXY),
@@ -43,7 +43,7 @@ const RESTRICTIONS: &[(&str, &[&str], &str)] = &[
     ("ozone.om.http.enabled", &["true"], USE_PROXY),
     ("ozone.recon.http.enabled", &["true"], USE_PROXY),
     ("ozone.s3g.webadmin.http.enabled", &["true"], "keep ozone.s3g.webadmin.http-address on loopback"),
-    ("ozone.lifecycle.service.move.to.trash.enabled", &["false"], "keep expired keys with versioning or snapshots (docs/guide/lifecycle.md)"),
+    ("ozone.lifecycle.service.move.to.trash.enabled", &["false"], "keep expired keys with versioning or snapshots (docs/guide/s3.md)"),
     (".bind.host", &["0.0.0.0", "::"], USE_ADDRESS),
     (".http-bind-host", &["0.0.0.0", "::"], USE_ADDRESS),
     (".https-bind-host", &["0.0.0.0", "::"], USE_ADDRESS),

@@ -1,4 +1,4 @@
-//! The names of racks and machines, and Hadoop's mappings from hosts to racks (docs/operations/racks.md).
+//! The names of racks and machines, and Hadoop's mappings from hosts to racks (docs/guide/redundancy.md).
 
 use std::io::{self, Read};
 use std::net::ToSocketAddrs;

@@ -29,7 +29,7 @@ pub enum NodeType {
 }
 
 impl NodeType {
-    /// The oldest layout that this software opens: that of release 0.5.0 (docs/adr/0061).
+    /// The oldest layout that this software opens: that of release 0.5.0 (docs/design/raft.md).
     pub const fn oldest_layout(self) -> u32 {
         match self {
             Self::Om => 17,

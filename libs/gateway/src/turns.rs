@@ -1,4 +1,4 @@
-//! Admits authenticated requests by user, so that a flood waits in its own queue (ADR 87).
+//! Admits authenticated requests by user, so that a flood waits in its own queue (docs/design/metadata.md).
 
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};

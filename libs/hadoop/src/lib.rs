@@ -1,4 +1,4 @@
-//! The server side of Hadoop RPC version 9, and the OM's messages on it (docs/adr/0032).
+//! The server side of Hadoop RPC version 9, and the OM's messages on it (docs/design/data-path.md).
 //!
 //! A [`Server`] takes connections from a gRPC listener. Its [`Service`] authenticates each one in a [`Handshake`], and
 //! then executes the connection's calls concurrently.

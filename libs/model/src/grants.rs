@@ -1,4 +1,4 @@
-//! The capabilities of sessions, and the requests that conflict with them (docs/adr/0068).
+//! The capabilities of sessions, and the requests that conflict with them (docs/design/caching.md).
 //!
 //! The OM and the model of the protocol both decide by [`conflicts`].
 

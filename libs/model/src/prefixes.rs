@@ -1,4 +1,4 @@
-//! The directories of an object store (docs/adr/0069).
+//! The directories of an object store (docs/design/metadata.md).
 //!
 //! A *prefix* is the path of a directory with a trailing slash, or empty for the root. No key has to stand for it, so its id
 //! is a hash. Leases, delegations and notices use that id like the object id of any directory.

@@ -1,4 +1,4 @@
-//! Where copies and stripes go, and how much fits (docs/adr/0111-one-map.md). Everything here is pure.
+//! Where copies and stripes go, and how much fits (docs/design/repair.md). Everything here is pure.
 //!
 //! A [`Map`] has the zones, racks, machines and disks of a cluster. It yields a [`Rule`] for each redundancy, which limits
 //! the *holders* of a container in each failure domain. A [`Placer`] draws the holders of new containers under that rule,

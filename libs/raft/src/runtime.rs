@@ -1,4 +1,4 @@
-//! Runs openraft's tasks under the supervisor (docs/adr/0060).
+//! Runs openraft's tasks under the supervisor (docs/design/architecture.md).
 //!
 //! openraft's metrics do not report the panic of its core task. A server would go on running with a dead group.
 

@@ -1,4 +1,4 @@
-//! The timeouts of one group, which follow its measured delays (docs/adr/0064).
+//! The timeouts of one group, which follow its measured delays (docs/design/raft.md).
 //!
 //! They decide only when a member gives up waiting. No read relies on them: the lease is a constant.
 

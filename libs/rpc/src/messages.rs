@@ -1,4 +1,4 @@
-//! A gRPC stream whose messages carry file data outside their encoding (docs/adr/0077-fewer-copies.md).
+//! A gRPC stream whose messages carry file data outside their encoding (docs/design/data-path.md).
 //!
 //! tonic's codecs copy each message into one buffer to send it, and receive it at any address. Here the sender encodes
 //! a message without its payload, and appends a second message that has only the payload. Protobuf defines that as the

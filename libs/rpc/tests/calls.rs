@@ -194,7 +194,7 @@ fn tls() -> (ListenerIdentity, ClientIdentity) {
     ));
     #[expect(
         deprecated,
-        reason = "docs/dependencies.md explains the choice of ring"
+        reason = "docs/design/architecture.md explains the choice of ring"
     )]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut server = rustls::ServerConfig::builder_with_provider(provider.clone())
@@ -266,7 +266,7 @@ async fn a_rejected_client_certificate_is_reported() {
     ));
     #[expect(
         deprecated,
-        reason = "docs/dependencies.md explains the choice of ring"
+        reason = "docs/design/architecture.md explains the choice of ring"
     )]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = rustls::RootCertStore::empty();

@@ -106,7 +106,7 @@ impl S3Client {
         // This fails only if the process has a provider already.
         #[expect(
             deprecated,
-            reason = "docs/dependencies.md explains the choice of ring"
+            reason = "docs/design/architecture.md explains the choice of ring"
         )]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let builder = builder.with_bucket_name(bucket);

@@ -1,4 +1,4 @@
-//! The object identifiers (OIDs) of our own fields in certificates (ADR 39).
+//! The object identifiers (OIDs) of our own fields in certificates (docs/design/security.md).
 
 /// The arc that Microsoft leaves to the holder of any UUID, and then ours in seven parts.
 #[rustfmt::skip]

@@ -148,7 +148,7 @@ pub fn client_config(live: &Arc<LiveCredentials>) -> Result<Tls<ClientConfig>, C
 
 #[expect(
     deprecated,
-    reason = "docs/dependencies.md explains the choice of ring"
+    reason = "docs/design/architecture.md explains the choice of ring"
 )]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();

@@ -1,4 +1,4 @@
-//! The audit log of a server: one line for each request, in rotated files (docs/operations/audit.md).
+//! The audit log of a server: one line for each request, in rotated files (docs/operations/security.md).
 //!
 //! A thread writes the lines, so a slow or full disk delays no request. Lines that do not fit into its queue are lost, and
 //! the next line that is written says how many.

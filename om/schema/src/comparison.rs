@@ -1,4 +1,4 @@
-//! Finds the differences between a copy of the [`OBSERVED`] tables and the OM's rows (docs/adr/0015).
+//! Finds the differences between a copy of the [`OBSERVED`] tables and the OM's rows (docs/design/metadata.md).
 //!
 //! The reader sends a digest for each range of its rows. The OM returns its rows of the ranges that differ. Each call
 //! does a bounded amount of work. Both skip the [partitions](crate::partitions) that have not changed during the gap.

@@ -1,4 +1,4 @@
-//! Decides which silent clients are evicted (docs/adr/0068), and remembers the last ones.
+//! Decides which silent clients are evicted (docs/design/caching.md), and remembers the last ones.
 
 use std::collections::{BTreeSet, VecDeque};
 

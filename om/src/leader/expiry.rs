@@ -1,4 +1,4 @@
-//! The leader's clock for all deletion by age (docs/internals/time.md).
+//! The leader's clock for all deletion by age (docs/design/raft.md).
 //!
 //! Rows carry the wall time of the leader that wrote them. Suppose that OM 1 puts a file into a trash of seven days, and
 //! OM 2 takes over a minute later with a clock that is 40 days ahead. By wall times alone, the file is due. OM 2 therefore

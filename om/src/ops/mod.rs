@@ -1,7 +1,7 @@
 //! The OM's operations, and the registry. Only the registry and [`special`] switch on the type of a request.
 //!
 //! To add a verb, declare its messages in `OmClientProtocol.proto`, implement the traits of `crate::ops::operation` in
-//! a new module here, and add one line to the table below (docs/internals/om-requests.md).
+//! a new module here, and add one line to the table below (docs/design/metadata.md).
 
 pub mod admin;
 pub mod bucket;

@@ -1,4 +1,4 @@
-//! Divides the OM's memory, blocking threads and log among users (docs/adr/0087).
+//! Divides the OM's memory, blocking threads and log among users (docs/design/metadata.md).
 //!
 //! A request holds a turn only for one read of the database or one command. Neither waits for a client or for SCM, so
 //! the queues cannot deadlock. Work outside a [`Ticket`], such as heartbeats and the OM's own jobs, needs no turn.

@@ -1,4 +1,4 @@
-//! New blocks for Hadoop clients (docs/adr/0033).
+//! New blocks for Hadoop clients (docs/design/data-path.md).
 //!
 //! Such a client sends all data of a block to one member of its pipeline, the entry datanode. SCM does not record
 //! allocations, so blocks that stay in the pool leak nothing.

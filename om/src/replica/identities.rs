@@ -1,4 +1,4 @@
-//! The users and the administrators: by the rows, and by the hosts of the OMs (docs/adr/0113).
+//! The users and the administrators: by the rows, and by the hosts of the OMs (docs/design/security.md).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The maps of virtual blocks, for the datanodes that assemble them (ADR 35).
+//! The maps of virtual blocks, for the datanodes that assemble them (docs/design/data-path.md).
 //!
 //! A token names one version of a file, and all maps of that version have the same content. Any OM may therefore
 //! answer, without a read barrier.

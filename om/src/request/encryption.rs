@@ -1,4 +1,4 @@
-//! Encrypts the content of a request before it enters the log, and decrypts that of a reply (docs/adr/0052).
+//! Encrypts the content of a request before it enters the log, and decrypts that of a reply (docs/design/security.md).
 
 use bytes::Bytes;
 use futures::FutureExt;

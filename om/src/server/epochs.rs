@@ -1,4 +1,4 @@
-//! Keeps the epoch of one tenure: begins a requested one, and reports the position to SCM (docs/adr/0041).
+//! Keeps the epoch of one tenure: begins a requested one, and reports the position to SCM (docs/design/raft.md).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Removes the kept files that have expired, or that must give way (docs/adr/0117).
+//! Removes the kept files that have expired, or that must give way (docs/design/metadata.md).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Ends the wait for a mount that reaches the OM, but no datanode (docs/adr/0103).
+//! Ends the wait for a mount that reaches the OM, but no datanode (docs/design/caching.md).
 //!
 //! The mount cannot tell a wrong firewall rule from an outage of the datanodes, in which it must keep its data. So the
 //! OM writes a small block of its own every few seconds, for as long as a client waits for such a mount.

@@ -1,4 +1,4 @@
-//! The hosts and their services (docs/adr/0085-hosts.md). Their names are replicated. Reports and orders last one term.
+//! The hosts and their services (docs/design/architecture.md). Their names are replicated. Reports and orders last one term.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The settings that the cluster stores for its hosts (ADR 84).
+//! The settings that the cluster stores for its hosts (docs/design/metadata.md).
 
 use std::sync::Arc;
 

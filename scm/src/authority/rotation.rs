@@ -1,4 +1,4 @@
-//! Rotates the root CA (ADR 39). The leader records each of the two steps, and every SCM then updates its own files.
+//! Rotates the root CA (docs/design/security.md). The leader records each of the two steps, and every SCM then updates its own files.
 
 use std::sync::Arc;
 use std::time::Duration;

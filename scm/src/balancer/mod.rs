@@ -1,4 +1,4 @@
-//! The container balancer evens out the utilization of datanodes (docs/operations/datanodes.md).
+//! The container balancer evens out the utilization of datanodes (docs/operations/hosts.md).
 //!
 //! It only plans moves ([`balance`]) and waits for them. The replication worker executes them within its own limits, after
 //! any repairs. A run is replicated, its moves are not: the next leader plans anew.

@@ -1,4 +1,4 @@
-//! Renews pipelines: a successor with the same members and an empty log takes over (docs/adr/0025-bounded-logs.md).
+//! Renews pipelines: a successor with the same members and an empty log takes over (docs/design/raft.md).
 //!
 //! Unlike a replacement, a renewal needs only a quorum of the members.
 

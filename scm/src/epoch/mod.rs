@@ -1,4 +1,4 @@
-//! Epochs: SCM begins one whenever it has lost committed changes (ADR 42).
+//! Epochs: SCM begins one whenever it has lost committed changes (docs/design/raft.md).
 //!
 //! An operator's command asks for it ([`request`]), or the datanodes show the loss ([`evidence`]). Until the epoch is
 //! committed, the leader allocates nothing and sends no command. Then it adopts the reported containers ([`adoption`]).
@@ -338,6 +338,6 @@ impl Epochs {
 
 fn dispute_reason(node: DatanodeId) -> String {
     format!(
-        "datanode {node} alone claims that SCM has lost changes. If SCM's directories were put back, run `ozone scm --recover`. Otherwise see \"A single witness\" in docs/operations/disaster-recovery.md"
+        "datanode {node} alone claims that SCM has lost changes. If SCM's directories were put back, run `ozone scm --recover`. Otherwise see \"A single witness\" in docs/operations/recovery.md"
     )
 }

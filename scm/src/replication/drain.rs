@@ -1,4 +1,4 @@
-//! Decides when a datanode that leaves service can be switched off (docs/operations/datanodes.md).
+//! Decides when a datanode that leaves service can be switched off (docs/operations/hosts.md).
 //!
 //! The coordinator replaces its pipelines, and the replication worker copies its containers. A drain ends when neither
 //! has work left. Nothing about it is stored but the operational state, so the next leader continues it.

@@ -1,4 +1,4 @@
-//! Separates the few containers that need attention from the settled ones (docs/adr/0049-repair-at-scale.md).
+//! Separates the few containers that need attention from the settled ones (docs/design/repair.md).
 //!
 //! A container is settled if it is closed and healthy, and all its replicas are safe. Each change of its row, of a
 //! replica or of a holder unsettles it, until [`Triage::settle`] has looked at it again.

@@ -1,5 +1,5 @@
 //! Surveys: counts of the copies of all data, by evidence that is newer than the request
-//! (docs/adr/0016-health-by-evidence.md).
+//! (docs/design/repair.md).
 //!
 //! SCM [probes](probe) the datanodes, and then [counts](count) the replicas of each container. The newest commit in
 //! these reports is the container's watermark. Under constant writes some replicas are always behind it, so SCM probes

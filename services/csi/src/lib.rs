@@ -1,4 +1,4 @@
-//! A driver for the Container Storage Interface (CSI), by which Kubernetes uses buckets as volumes (docs/adr/0091).
+//! A driver for the Container Storage Interface (CSI), by which Kubernetes uses buckets as volumes (docs/design/architecture.md).
 //!
 //! The controller plugin manages buckets and their snapshots. The node plugin mounts them. Every call is idempotent: the
 //! orchestrator repeats it after a timeout, and after the death of a plugin.

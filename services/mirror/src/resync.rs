@@ -1,4 +1,4 @@
-//! Finds the changes of a round by comparing the target with the source, which have no common snapshot (docs/adr/0083).
+//! Finds the changes of a round by comparing the target with the source, which have no common snapshot (docs/design/snapshots.md).
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::Display;

@@ -1,4 +1,4 @@
-//! Real programs on a cluster that is installed by the manual, with its default settings (docs/internals/site-test.md).
+//! Real programs on a cluster that is installed by the manual, with its default settings (docs/design/testing.md).
 //!
 //! The steps are scripts in `tests/site/`. This program provides the hosts, and judges and measures the steps.
 

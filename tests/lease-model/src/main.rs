@@ -1,4 +1,4 @@
-//! Checks the lease protocol between mounts and the OM in every interleaving: see docs/internals/leases.md.
+//! Checks the lease protocol between mounts and the OM in every interleaving: see docs/design/caching.md.
 
 // A broken invariant of the model is a failed check.
 #![allow(clippy::expect_used)]

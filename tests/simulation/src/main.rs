@@ -1,5 +1,5 @@
 //! `ozone-simulation SEED DIR` runs a cluster under the faults that the seed chooses, and checks the outcome. `DIR` is
-//! an empty directory. See docs/internals/simulation.md.
+//! an empty directory. See docs/design/testing.md.
 
 // The binary replaces functions of the C library, so it cannot host a test harness.
 #![cfg(not(test))]

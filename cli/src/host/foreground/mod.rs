@@ -1,4 +1,4 @@
-//! `ozone host run`: the first process of a container (ADR 89). It sets its host up from a declaration, runs the
+//! `ozone host run`: the first process of a container (docs/design/architecture.md). It sets its host up from a declaration, runs the
 //! services, prints their logs, and stops them after a signal.
 
 mod calls;

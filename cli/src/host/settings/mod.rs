@@ -1,4 +1,4 @@
-//! The settings of the cluster on a host (ADR 84): their copy, their check, and `ozone config`.
+//! The settings of the cluster on a host (docs/design/metadata.md): their copy, their check, and `ozone config`.
 
 mod checks;
 mod command;

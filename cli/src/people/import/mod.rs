@@ -1,4 +1,4 @@
-//! `ozone user import`: adds the users, groups, keys and policies that MinIO has exported (docs/guide/moving-in.md).
+//! `ozone user import`: adds the users, groups, keys and policies that MinIO has exported (docs/guide/migration.md).
 //!
 //! Suppose that the export has the user `ann` in the group `staff`, and that the hosts have such a group too. The command
 //! refuses the group, because its members would get the files of the hosts' group. `--map group:staff=minio-staff` gives it

@@ -1,4 +1,4 @@
-//! Read-ahead: prefetches data for the sequential readers of a file (docs/adr/0073).
+//! Read-ahead: prefetches data for the sequential readers of a file (docs/design/data-path.md).
 //!
 //! Each reader has a cursor, which prefetches no more than it has delivered, unless the caller has announced its range.
 //! The prefetched segments serve all reads of the file. A shared budget bounds the memory of the client. When it is

@@ -1,4 +1,4 @@
-//! Shows a mount the keys of object stores as a tree (docs/adr/0069).
+//! Shows a mount the keys of object stores as a tree (docs/design/metadata.md).
 //!
 //! The mount names an entry by its directory and its last name, in both layouts. The OM names it by its whole key, and a
 //! directory by the id of its prefix. This layer translates all messages between the two. A part of a key that is no valid

@@ -71,7 +71,7 @@ struct Sharing {
     has_mapped_tail: bool,
 }
 
-/// Whether a new handle bypasses the page cache (docs/adr/0006). Only then are its reads independent of the kernel's
+/// Whether a new handle bypasses the page cache (docs/design/caching.md). Only then are its reads independent of the kernel's
 /// size of the file. FUSE cannot change the choice later.
 fn is_direct(flags: i32, sharing: Sharing, support: Support) -> bool {
     // The page cache would split an append at page boundaries, and keep it at an offset that may be out of date.

@@ -1,4 +1,4 @@
-//! This mount's unpublished changes of a file in an object store (docs/adr/0069).
+//! This mount's unpublished changes of a file in an object store (docs/design/metadata.md).
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;

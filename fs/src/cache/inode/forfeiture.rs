@@ -1,4 +1,4 @@
-//! The OM's demand to drop the unsent writes of a file (docs/adr/0103).
+//! The OM's demand to drop the unsent writes of a file (docs/design/caching.md).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

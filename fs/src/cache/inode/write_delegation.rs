@@ -1,4 +1,4 @@
-//! The mount's record of its write delegation of one file (docs/adr/0068).
+//! The mount's record of its write delegation of one file (docs/design/caching.md).
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The *base* of a page is its content in the kernel, without the stores that are not written back yet (docs/adr/0097).
+//! The *base* of a page is its content in the kernel, without the stores that are not written back yet (docs/design/caching.md).
 //!
 //! Suppose that a page is `..`, a mapping on this mount makes it `A.`, and another mount writes `.B`. The kernel writes
 //! `A.` back. Only the base shows that the second byte is no store, and that the file must have `AB`.

@@ -1,4 +1,4 @@
-//! Keeps the page cache consistent with writes that bypass it (docs/adr/0006).
+//! Keeps the page cache consistent with writes that bypass it (docs/design/caching.md).
 //!
 //! The kernel drops the affected pages before it sends a direct write, but a concurrent reader can cache the old data
 //! again. The mount therefore invalidates the range once more before it replies. Small files are likely to be read

@@ -1,4 +1,4 @@
-//! Listings ahead of lookups, and the read-ahead across small files, as in the live tree (docs/adr/0030).
+//! Listings ahead of lookups, and the read-ahead across small files, as in the live tree (docs/design/data-path.md).
 
 use bytes::Bytes;
 use ozone_client::data::Data;

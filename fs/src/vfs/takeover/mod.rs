@@ -1,5 +1,5 @@
 //! Continues the work of the mount's last server from the [ledger](crate::ledger), and prepares that for the next one
-//! (docs/adr/0090).
+//! (docs/design/caching.md).
 
 mod calls;
 mod replies;

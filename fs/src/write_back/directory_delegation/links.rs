@@ -1,4 +1,4 @@
-//! Requests the row delegations of files with several names, which no directory covers (docs/adr/0100).
+//! Requests the row delegations of files with several names, which no directory covers (docs/design/caching.md).
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Requests directory delegations (docs/adr/0028). The first change in a directory waits for the answer, which costs less
+//! Requests directory delegations (docs/design/caching.md). The first change in a directory waits for the answer, which costs less
 //! than a synchronous change.
 
 mod links;

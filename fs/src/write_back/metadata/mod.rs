@@ -1,4 +1,4 @@
-//! Write-back under directory delegations (docs/adr/0002, 0011, 0028): changes of names and attributes, and the content of
+//! Write-back under directory delegations (docs/design/caching.md): changes of names and attributes, and the content of
 //! small files, are applied in memory and sent later, in order.
 //!
 //! The caches show each queued change. The mount drains the queue before any request that could depend on one.

@@ -1,4 +1,4 @@
-//! The disks behind containers, and which of them the streams of this client use (docs/adr/0074-wide-streams.md).
+//! The disks behind containers, and which of them the streams of this client use (docs/design/data-path.md).
 //!
 //! All of it is advice. An outdated entry costs speed, and never affects a result.
 

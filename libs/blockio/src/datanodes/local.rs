@@ -1,5 +1,5 @@
 //! Direct access to block files on this host. A datanode passes their descriptors over its short-circuit socket
-//! (docs/adr/0005).
+//! (docs/design/data-path.md).
 
 use std::fs::File;
 use std::io;

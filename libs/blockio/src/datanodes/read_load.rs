@@ -1,4 +1,4 @@
-//! Spreads reads over the replicas of a block by their outstanding bytes (docs/adr/0073).
+//! Spreads reads over the replicas of a block by their outstanding bytes (docs/design/data-path.md).
 //!
 //! The replicas take turns, so all clients find a range in the page cache of the same datanode. A turn goes to another
 //! replica while its own has a longer queue. A farther replica takes part only while all nearer ones are busy.

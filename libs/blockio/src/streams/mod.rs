@@ -1,4 +1,4 @@
-//! Multiplexed command streams to datanodes, with flow control (docs/adr/0065-flow-control.md).
+//! Multiplexed command streams to datanodes, with flow control (docs/design/data-path.md).
 //!
 //! Starting a request never waits: the callers' windows bound the memory. A timeout measures time without progress.
 

@@ -1,4 +1,4 @@
-//! Apache Ozone's access control lists (docs/guide/rights.md): the rights that they grant, and their changes.
+//! Apache Ozone's access control lists (docs/guide/permissions.md): the rights that they grant, and their changes.
 //!
 //! An inode has one set of rights. Its native entries are shown in its mode and POSIX ACL as far as these can express
 //! them, and what only these grant is shown as native entries (`posix.rs`).

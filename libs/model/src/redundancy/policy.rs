@@ -1,4 +1,4 @@
-//! Where and how a block is stored (docs/adr/0112-classes-of-disks.md).
+//! Where and how a block is stored (docs/design/repair.md).
 
 use std::fmt;
 

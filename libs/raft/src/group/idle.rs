@@ -1,4 +1,4 @@
-//! Makes the heartbeats of an idle group rarer (docs/adr/0078).
+//! Makes the heartbeats of an idle group rarer (docs/design/architecture.md).
 //!
 //! openraft's heartbeat timer is off meanwhile. The leader sends one at each tick of its process, for all of its groups
 //! at once. Leases and election timeouts count from the last heartbeat, as always.

@@ -1,4 +1,4 @@
-//! The layout of a service: the version of the commands and formats that its members may write (docs/adr/0045).
+//! The layout of a service: the version of the commands and formats that its members may write (docs/design/raft.md).
 //!
 //! The membership records it for each member. Newer software does not raise it, only a finalization does.
 

@@ -1,4 +1,4 @@
-//! Bounds the log in entries and in bytes (docs/adr/0025-bounded-logs.md).
+//! Bounds the log in entries and in bytes (docs/design/raft.md).
 //!
 //! These rules decide only whether a member catches up from the log or from a checkpoint. openraft never purges beyond
 //! the last flush.

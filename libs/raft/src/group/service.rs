@@ -351,7 +351,7 @@ fn explain_wait<'a>(
         }
         // Silence does not tell a slow member from a lost one.
         (false, _) => {
-            "no leader: start a majority of the members, or check the links to them. Only if their data is lost, see docs/operations/disaster-recovery.md"
+            "no leader: start a majority of the members, or check the links to them. Only if their data is lost, see docs/operations/recovery.md"
         }
         (true, true) => {
             "cannot join yet: a majority of the existing members must run, and none with this node id"

@@ -1,4 +1,4 @@
-//! Divides the connections, calls and memory of a listener among its clients, before a request is decoded (ADR 87).
+//! Divides the connections, calls and memory of a listener among its clients, before a request is decoded (docs/design/metadata.md).
 //!
 //! A call counts from its headers until its reply has left the connection's buffers. Nothing waits for a pool: the unread
 //! data of a waiting call would fill the window of its connection, and stop the heartbeats on it.

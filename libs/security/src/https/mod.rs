@@ -1,4 +1,4 @@
-//! TLS for the S3 gateway, HttpFS and the console (docs/operations/https.md). Their clients need no certificate.
+//! TLS for the S3 gateway, HttpFS and the console (docs/operations/security.md). Their clients need no certificate.
 
 mod certificate;
 mod public;
@@ -42,7 +42,7 @@ pub enum HttpsError {
         "HTTPS needs a certificate: set {CERTIFICATE_FILE}, or {CLIENT_FILE} for one of the cluster's CA. For plain HTTP, set {TLS_KEY}=false"
     )]
     NoCertificate,
-    #[error("cannot serve HTTPS: {0}: see {CERTIFICATE_FILE} in docs/operations/https.md")]
+    #[error("cannot serve HTTPS: {0}: see {CERTIFICATE_FILE} in docs/operations/security.md")]
     Unusable(CredentialError),
 }
 

@@ -1,4 +1,4 @@
-//! OpenID Connect: the [`token`]s of an issuer, and the [`calls`] to it (docs/internals/sign-in.md).
+//! OpenID Connect: the [`token`]s of an issuer, and the [`calls`] to it (docs/design/security.md).
 
 pub mod calls;
 mod signatures;

@@ -1,4 +1,4 @@
-//! The trust list: revoked certificates and retired roots (ADR 39).
+//! The trust list: revoked certificates and retired roots (docs/design/security.md).
 
 mod follower;
 #[cfg(test)]

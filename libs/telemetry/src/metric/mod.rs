@@ -297,7 +297,7 @@ table! {
     SCM_REQUEST_SECONDS = Histogram("scm_request_seconds", "seconds", [op, ok]):
         "Latency of requests to SCM's block service.";
     TIME_ASSUMPTION_BREACHES = Counter("time_assumption_breaches_total", "breaches", [assumption]):
-        "Noticed breaches of the assumptions about time that docs/internals/time.md lists.";
+        "Noticed breaches of the assumptions about time that docs/design/raft.md lists.";
 }
 
 /// Registers the help texts with the installed recorder.

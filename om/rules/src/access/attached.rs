@@ -1,4 +1,4 @@
-//! Named policies, which bind a caller through its user, its groups or its role (docs/guide/rights.md).
+//! Named policies, which bind a caller through its user, its groups or its role (docs/guide/permissions.md).
 //!
 //! Their statements join the policy of each bucket that they are about. So all that protects a `Deny` of a bucket's policy
 //! against renames, links, the trash and the caches of mounts protects theirs too.

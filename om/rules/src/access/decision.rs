@@ -1,4 +1,4 @@
-//! The rules by which a right is granted or refused, in the order of docs/guide/rights.md.
+//! The rules by which a right is granted or refused, in the order of docs/guide/permissions.md.
 
 use ozone_model::NativeAcl;
 use ozone_model::native_acl::{

@@ -1,4 +1,4 @@
-//! The users that an administrator has disabled (docs/adr/0086).
+//! The users that an administrator has disabled (docs/design/security.md).
 
 use ozone_model::native_acl::MISSING_RIGHT;
 use ozone_om_schema::UserKey;

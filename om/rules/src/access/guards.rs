@@ -1,4 +1,4 @@
-//! Tells a mount where the modes do not suffice (docs/adr/0071). Guards decide nothing: they select the calls about which
+//! Tells a mount where the modes do not suffice (docs/design/caching.md). Guards decide nothing: they select the calls about which
 //! the mount asks, and must cover each one that [`super::decision`] refuses although the modes allow it.
 
 use std::collections::BTreeSet;

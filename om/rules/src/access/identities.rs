@@ -1,4 +1,4 @@
-//! The rows of users, roles, groups and named policies, and their sum for one user (docs/adr/0113).
+//! The rows of users, roles, groups and named policies, and their sum for one user (docs/design/security.md).
 
 use std::collections::BTreeSet;
 

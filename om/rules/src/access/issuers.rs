@@ -1,4 +1,4 @@
-//! The issuers of OpenID Connect, and the rules that map their claims (docs/internals/sign-in.md).
+//! The issuers of OpenID Connect, and the rules that map their claims (docs/design/security.md).
 //!
 //! Users and keys store the ids of rules, not their results. So the removal of a rule takes effect at once.
 

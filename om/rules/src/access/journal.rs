@@ -1,4 +1,4 @@
-//! The entries of a journal that a caller asks for, and may see (docs/guide/history.md).
+//! The entries of a journal that a caller asks for, and may see (docs/guide/undelete.md).
 //!
 //! An entry is shown if a listing of the requested path would show its name. That is decided with the caller's present
 //! identity and today's policies, in the [directories of the entry's time](crate::state::journal::former).

@@ -1,4 +1,4 @@
-//! Checks the rights that a request declares against ACLs, modes and policies (docs/guide/rights.md).
+//! Checks the rights that a request declares against ACLs, modes and policies (docs/guide/permissions.md).
 //!
 //! The check is a pure function of the rows and the request. A read is checked in the view that serves it. A write is
 //! checked when it is applied, so that it cannot race with a change of names or rights. The leader checks most writes

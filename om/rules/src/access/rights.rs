@@ -4,7 +4,7 @@ use ozone_security::identity::Role;
 
 use crate::state::target::Target;
 
-/// A right on a volume, a bucket or a key. [`crate::access`] checks it by the rules of docs/guide/rights.md.
+/// A right on a volume, a bucket or a key. [`crate::access`] checks it by the rules of docs/guide/permissions.md.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Right {
     /// To name the target at all. Only a subtree limits this.

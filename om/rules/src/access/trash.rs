@@ -1,4 +1,4 @@
-//! The rules that keep a move to the trash from widening access (docs/guide/rights.md).
+//! The rules that keep a move to the trash from widening access (docs/guide/permissions.md).
 //!
 //! A key in `.Trash/<user>/<checkpoint>/` has left the directories and prefixes that protected it. So no policy and no
 //! ACL opens a trash to other users, and a `Deny` for the former name of the key still holds.

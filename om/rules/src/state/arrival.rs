@@ -1,4 +1,4 @@
-//! The arrival of a key: the time at which its content came under its name (docs/adr/0070).
+//! The arrival of a key: the time at which its content came under its name (docs/design/caching.md).
 //!
 //! S3 shows it as `Last-Modified`, and lifecycle rules count from it. Unlike the modification time, no client sets it.
 //! After a clone or a restore, S3 can show an earlier *date*: the arrival in the snapshot.

@@ -1,4 +1,4 @@
-//! The replicated clock, for deadlines that a wrong wall clock must not shorten (docs/adr/0051, docs/adr/0067).
+//! The replicated clock, for deadlines that a wrong wall clock must not shorten (docs/design/metadata.md and docs/design/raft.md).
 //!
 //! Each leader continues the stored uptime by its monotonic clock. Uptime thus never passes faster than real time.
 

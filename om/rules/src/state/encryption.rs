@@ -1,4 +1,4 @@
-//! The rules of encryption at rest that need no key (docs/adr/0052).
+//! The rules of encryption at rest that need no key (docs/design/security.md).
 
 use ozone_common::ids::BlockId;
 use ozone_proto::encryption::{FileEncryption, WrappingKey};

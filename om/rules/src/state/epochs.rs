@@ -1,4 +1,4 @@
-//! The positions through which the database has passed, and the start of an epoch (docs/adr/0041).
+//! The positions through which the database has passed, and the start of an epoch (docs/design/raft.md).
 
 use ozone_kv::RowSource;
 use ozone_om_schema::{Counter, EpochKey, LastCommandKey, NextIdKey, TenuresKey};

@@ -1,4 +1,4 @@
-//! The fence of a mirror's target: no client but the mirror changes its tree (docs/adr/0057).
+//! The fence of a mirror's target: no client but the mirror changes its tree (docs/design/snapshots.md).
 //!
 //! The OM's own commands pass, because they move or purge data. The trash and lifecycle rules skip fenced buckets.
 

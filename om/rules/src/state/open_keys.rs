@@ -1,4 +1,4 @@
-//! Open keys, and the blocks that they hold for writers without a session (docs/adr/0033).
+//! Open keys, and the blocks that they hold for writers without a session (docs/design/data-path.md).
 
 use ozone_common::ids::BlockId;
 use ozone_model::{DiskClass, Redundancy, StoragePolicy};

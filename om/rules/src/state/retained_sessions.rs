@@ -1,4 +1,4 @@
-//! State that outlives an evicted session, for a mount that comes back (docs/adr/0068).
+//! State that outlives an evicted session, for a mount that comes back (docs/design/caching.md).
 //!
 //! Locks and blocks end with a session. Its reserved object ids and its open files pass to a successor, which waits in
 //! `retainedSessionTable` until the same client resumes it or `ozone.om.session.retention` has passed.

@@ -1,4 +1,4 @@
-//! The webhooks, and the deliveries that the notification rules of buckets imply (docs/adr/0118).
+//! The webhooks, and the deliveries that the notification rules of buckets imply (docs/design/metadata.md).
 
 use std::collections::BTreeSet;
 

@@ -10,7 +10,7 @@ use ozone_proto::om::LeaderContext;
 pub struct LayoutVersion(pub u32);
 
 impl LayoutVersion {
-    /// The oldest layout that this software can open. It is that of release 0.5.0 (docs/adr/0061).
+    /// The oldest layout that this software can open. It is that of release 0.5.0 (docs/design/raft.md).
     pub const FIRST: Self = Self(NodeType::Om.oldest_layout());
     /// The layout that this software writes: that of the newest [`Feature`]. A release adds one layout.
     pub const CURRENT: Self = Self(19);

@@ -1,4 +1,4 @@
-//! Keys of big-endian numbers. The order of the fields is their order on disk (docs/adr/0009).
+//! Keys of big-endian numbers. The order of the fields is their order on disk (docs/design/metadata.md).
 
 use ozone_common::ids::{BlockId, ContainerId, SessionId};
 use ozone_kv::{CodecError, EncodeKey, KeyCodec, Keys};

@@ -1,4 +1,4 @@
-//! The grace period of a new leader (docs/internals/leases.md): sessions may still cache under the leases of an earlier one.
+//! The grace period of a new leader (docs/design/caching.md): sessions may still cache under the leases of an earlier one.
 
 use std::collections::HashSet;
 use std::time::Duration;

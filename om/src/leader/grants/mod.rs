@@ -1,4 +1,4 @@
-//! Grants: the leader's soft state about the caches and buffers of sessions (docs/internals/leases.md, docs/adr/0068).
+//! Grants: the leader's soft state about the caches and buffers of sessions (docs/design/caching.md).
 //!
 //! Example: mount A has looked up `report`, and caches it under a lease. Bob replaces `report` through S3. The leader
 //! sends A an invalidation, waits for its acknowledgement, and only then proposes Bob's command. If A is silent, the

@@ -1,4 +1,4 @@
-//! Copies that share the extents of their source (docs/adr/0027). Only inline data is stored again.
+//! Copies that share the extents of their source (docs/design/metadata.md). Only inline data is stored again.
 //!
 //! Invariant: a command shares only ranges that a live file or an existing snapshot needs when the command is applied.
 //! No such range has been freed.

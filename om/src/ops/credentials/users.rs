@@ -1,4 +1,4 @@
-//! SetUser and ListUsers: the record of a user (docs/adr/0086). A user needs no record to work.
+//! SetUser and ListUsers: the record of a user (docs/design/security.md). A user needs no record to work.
 
 use std::collections::BTreeSet;
 

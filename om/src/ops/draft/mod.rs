@@ -1,4 +1,4 @@
-//! The changes of mounts in object stores (docs/adr/0069).
+//! The changes of mounts in object stores (docs/design/metadata.md).
 //!
 //! Suppose that mount A appends to the object `log`. Its first commit turns that inode into a draft, and leaves a copy under
 //! the key. S3 goes on reading the copy. All mounts see the draft under the old id, so their caches, locks and delegations work

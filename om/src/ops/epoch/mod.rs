@@ -1,4 +1,4 @@
-//! Epochs, which make a step back in time explicit (docs/adr/0041).
+//! Epochs, which make a step back in time explicit (docs/design/raft.md).
 
 mod begin;
 pub(crate) mod witness;

@@ -1,4 +1,4 @@
-//! Operations on the record of rights: groups, roles, named policies, accounts and administrators (docs/adr/0113).
+//! Operations on the record of rights: groups, roles, named policies, accounts and administrators (docs/design/security.md).
 
 mod edit;
 mod explain;

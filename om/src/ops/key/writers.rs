@@ -1,4 +1,4 @@
-//! Keeps changes of a key from losing the writes of mounts (docs/guide/guarantees.md).
+//! Keeps changes of a key from losing the writes of mounts (docs/guide/consistency.md).
 //!
 //! A *rewrite* stores the content of a key again in a new inode, for another redundancy, encryption or version. Unlike a
 //! PUT, it does not mean to replace the file. A program with the old inode would write to an orphan, so it is refused then.

@@ -1,4 +1,4 @@
-//! The object locks of a target follow those of its source (docs/adr/0082).
+//! The object locks of a target follow those of its source (docs/design/snapshots.md).
 //!
 //! The source can release a legal hold or bypass governance, and so can its mirror. A retention for compliance never
 //! shrinks. Neither does any other, in a bucket with a default retention of its own. A round without `has_locks` weakens

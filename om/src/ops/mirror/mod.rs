@@ -1,4 +1,4 @@
-//! The verbs by which `ozone mirror` fills its target (docs/adr/0057).
+//! The verbs by which `ozone mirror` fills its target (docs/design/snapshots.md).
 
 mod content;
 mod locks;

@@ -1,4 +1,4 @@
-//! The keys of an object store during a round. S3 sees each object whole (docs/adr/0082).
+//! The keys of an object store during a round. S3 sees each object whole (docs/design/snapshots.md).
 //!
 //! Suppose that the source has replaced `report`. The mirror writes the new content into a draft, while S3 goes on reading
 //! the old object. The command with the last data publishes the draft. Staged objects and incomplete noncurrent versions

@@ -1,4 +1,4 @@
-//! The versions of a target. They keep the ids that they have at the source (docs/adr/0082).
+//! The versions of a target. They keep the ids that they have at the source (docs/design/snapshots.md).
 //!
 //! A target can have further versions. Suppose that a rollback has put a copy of `v1` on top of a key, and that the
 //! source's current version `v2` is older than this copy. The OM then gives `v2` a later time, and thus another id:

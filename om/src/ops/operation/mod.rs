@@ -1,4 +1,4 @@
-//! The interface between the runner and the verbs in [`crate::ops`] (docs/internals/om-requests.md).
+//! The interface between the runner and the verbs in [`crate::ops`] (docs/design/metadata.md).
 //!
 //! Each request message implements [`Operation`], which describes it, and one of [`WriteOperation`], [`ReadOperation`]
 //! and [`LeaderOperation`], which executes it. Each trait lists its methods in call order.

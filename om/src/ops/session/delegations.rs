@@ -1,4 +1,4 @@
-//! DelegateRange, ReturnDelegation and UpdateSession (docs/adr/0068).
+//! DelegateRange, ReturnDelegation and UpdateSession (docs/design/caching.md).
 
 use ozone_common::ids::SessionId;
 use ozone_model::grants::{byte_range, bytes_of};

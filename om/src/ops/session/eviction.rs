@@ -1,4 +1,4 @@
-//! Ends the session of a client that has not closed it (docs/adr/0068).
+//! Ends the session of a client that has not closed it (docs/design/caching.md).
 
 use ozone_common::ids::SessionId;
 use ozone_kv::Keys;

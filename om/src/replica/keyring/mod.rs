@@ -1,4 +1,4 @@
-//! The unwrapped keys of encryption at rest, which exist only in memory (docs/adr/0052).
+//! The unwrapped keys of encryption at rest, which exist only in memory (docs/design/security.md).
 
 pub(crate) mod extents;
 mod master;

@@ -1,4 +1,4 @@
-//! Keeps a confined reader from the bytes that only share a window with its file (docs/adr/0072).
+//! Keeps a confined reader from the bytes that only share a window with its file (docs/design/security.md).
 //!
 //! Example: a user copies ten bytes of a private file into a public one. A reader of the copy has the secret, and needs the
 //! whole window to verify its tag. The OM therefore reads that window, and sends the ten bytes as inline data.

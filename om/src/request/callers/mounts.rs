@@ -1,4 +1,4 @@
-//! Limits the certificate of a mount host to the requests of a mount (docs/operations/roles.md).
+//! Limits the certificate of a mount host to the requests of a mount (docs/operations/hosts.md).
 
 use ozone_proto::om::{OmRequest, Standing, Status};
 use ozone_proto::version;

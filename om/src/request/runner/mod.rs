@@ -1,4 +1,4 @@
-//! The sequence that all requests follow on the leader (docs/internals/om-requests.md).
+//! The sequence that all requests follow on the leader (docs/design/metadata.md).
 //!
 //! The [handler](crate::request::handler) has authenticated the request. The runner plans it once. [`Runner::execute`]
 //! then admits and authorizes it, and recalls the delegations in its way. [`Runner::attempt`] reads, or prepares,

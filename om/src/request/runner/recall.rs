@@ -1,4 +1,4 @@
-//! Waits until the delegations in a request's way are returned, or their holders evicted (docs/adr/0068).
+//! Waits until the delegations in a request's way are returned, or their holders evicted (docs/design/caching.md).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

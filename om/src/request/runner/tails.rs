@@ -1,4 +1,4 @@
-//! Commits the bytes that writers have hsynced, before a request reads their files (docs/adr/0034).
+//! Commits the bytes that writers have hsynced, before a request reads their files (docs/design/data-path.md).
 
 use futures::future::join_all;
 use ozone_om_schema::WriteLeaseKey;

@@ -1,4 +1,4 @@
-//! Shows a read the sizes and times that stalled files will have (docs/adr/0103).
+//! Shows a read the sizes and times that stalled files will have (docs/design/caching.md).
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Keeps freed data while the newest backup of the OMs needs it (docs/adr/0040-backups.md).
+//! Keeps freed data while the newest backup of the OMs needs it (docs/design/raft.md).
 //!
 //! Each OM takes backups by itself, so the leader must ask. For example, om2 takes one at index 100. Block A lives from 50
 //! to 120, and block B from 110 to 130. At 140 the leader om1 asks all OMs. Each first catches up and finishes a running

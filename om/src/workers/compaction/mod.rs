@@ -1,4 +1,4 @@
-//! Compaction: space and read cost follow the live data (docs/adr/0023).
+//! Compaction: space and read cost follow the live data (docs/design/snapshots.md).
 //!
 //! The leader's worker takes blocks and files from their queues. A survey finds the needed ranges of blocks, and
 //! [`fragments`] finds the scattered ranges of files. A plan lays both out in new blocks, which datanodes fill.

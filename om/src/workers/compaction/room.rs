@@ -1,4 +1,4 @@
-//! Decides whether the cluster has room for a conversion (docs/adr/0047).
+//! Decides whether the cluster has room for a conversion (docs/design/repair.md).
 //!
 //! A conversion writes its copy long before the source is deleted, and some sources stay. So it advances in steps that are
 //! small beside the free space, and a step that takes more than it frees must leave room for the writers.

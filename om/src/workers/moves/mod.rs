@@ -1,4 +1,4 @@
-//! The move log on the datanodes (docs/adr/0080). `writer` writes it, and `follower` reads it after a restore.
+//! The move log on the datanodes (docs/design/snapshots.md). `writer` writes it, and `follower` reads it after a restore.
 
 pub(crate) mod follower;
 mod inspector;

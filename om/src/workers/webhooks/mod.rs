@@ -1,4 +1,4 @@
-//! Sends the events of buckets to their webhooks (docs/adr/0118).
+//! Sends the events of buckets to their webhooks (docs/design/metadata.md).
 //!
 //! Each delivery has a task, its [`Courier`]. This worker starts and stops them, and stores their cursors.
 

@@ -1,4 +1,4 @@
-//! Stores the position of the OM service, and suspends deletion when it has begun an epoch (docs/adr/0041).
+//! Stores the position of the OM service, and suspends deletion when it has begun an epoch (docs/design/raft.md).
 
 use ozone_proto::epoch::{OmRecord, Position};
 

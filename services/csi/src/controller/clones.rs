@@ -1,6 +1,6 @@
 //! Volumes that begin with the content of a snapshot or of another volume.
 //!
-//! The OM fills the bucket, and hides it until it is complete (docs/adr/0056). It has no tags then. Suppose that the
+//! The OM fills the bucket, and hides it until it is complete (docs/design/snapshots.md). It has no tags then. Suppose that the
 //! controller dies at that point. Its successor gets the same request, and finds a bucket without the driver's tag. The
 //! OM's record of that bucket's last job names the requested snapshot, so the successor adds the tags.
 

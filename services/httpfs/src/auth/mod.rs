@@ -235,7 +235,7 @@ impl Authenticator {
     }
 }
 
-/// Refuses the settings that ask for a protection which the gateway would not give (docs/adr/0021).
+/// Refuses the settings that ask for a protection which the gateway would not give (docs/design/security.md).
 fn check_enforced(config: &Config, is_secure: bool, has_keytab: bool) -> Result<(), StartError> {
     let differs = |key: &str, harmless: &str| {
         config

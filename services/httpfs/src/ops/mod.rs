@@ -113,6 +113,6 @@ pub(crate) fn find(method: &Method, query: &Query) -> Result<&'static Operation>
             &format!("{} with the method {}", operation.name, operation.method),
         )),
         None => Err(Exception::Unsupported
-            .with(format!("{name} is not supported: see docs/guide/httpfs.md"))),
+            .with(format!("{name} is not supported: see docs/guide/hadoop.md"))),
     }
 }

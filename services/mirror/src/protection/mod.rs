@@ -1,4 +1,4 @@
-//! The settings that protect a bucket, and their way to a target (docs/adr/0082).
+//! The settings that protect a bucket, and their way to a target (docs/design/snapshots.md).
 
 mod carrier;
 mod merge;

@@ -1,4 +1,4 @@
-//! Sets and releases object locks at a target. The OM keeps those that the source could not have released (docs/adr/0082).
+//! Sets and releases object locks at a target. The OM keeps those that the source could not have released (docs/design/snapshots.md).
 
 use bytes::Bytes;
 use futures::TryStreamExt;

@@ -1,4 +1,4 @@
-//! A bucket that receives the rounds of a mirror, or one copy (docs/adr/0057).
+//! A bucket that receives the rounds of a mirror, or one copy (docs/design/snapshots.md).
 
 mod changes;
 mod locks;

@@ -1,4 +1,4 @@
-//! Prepares a target for a round whose base is its own snapshot, which the source lacks (docs/adr/0083).
+//! Prepares a target for a round whose base is its own snapshot, which the source lacks (docs/design/snapshots.md).
 
 use futures::{StreamExt, stream};
 use ozone_client::objects::NewSnapshot;

@@ -1,4 +1,4 @@
-//! Mirrors in S3 stores, their restore, and the import of ordinary objects (docs/adr/0058).
+//! Mirrors in S3 stores, their restore, and the import of ordinary objects (docs/design/snapshots.md).
 
 mod collect;
 mod connection;

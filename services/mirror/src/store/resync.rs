@@ -1,4 +1,4 @@
-//! Protects the newer entries of an archive whose snapshot the source lacks (docs/adr/0083).
+//! Protects the newer entries of an archive whose snapshot the source lacks (docs/design/snapshots.md).
 
 use futures::{StreamExt, TryFutureExt, TryStreamExt};
 use ozone_client::proto::{InodeKind, InodeRow, TreeEntry};

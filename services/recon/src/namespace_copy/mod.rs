@@ -1,4 +1,4 @@
-//! Recon's copy of the OM's tables, with totals that are derived from it (docs/adr/0015). All functions block.
+//! Recon's copy of the OM's tables, with totals that are derived from it (docs/design/metadata.md). All functions block.
 //!
 //! One table of the database holds everything. The first byte of a key tells the kind of row: the position of an OM
 //! table in [`OBSERVED`], or one of the constants here.

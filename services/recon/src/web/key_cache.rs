@@ -1,4 +1,4 @@
-//! Salted digests of the administrators' keys, for a sign-in while no OM leads (docs/adr/0044-https-and-offline-sign-in.md).
+//! Salted digests of the administrators' keys, for a sign-in while no OM leads (docs/design/security.md).
 
 use std::collections::BTreeMap;
 use std::path::Path;

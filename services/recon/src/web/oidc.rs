@@ -1,4 +1,4 @@
-//! Sign-in at an issuer of OpenID Connect, by the code flow with PKCE (docs/internals/sign-in.md).
+//! Sign-in at an issuer of OpenID Connect, by the code flow with PKCE (docs/design/security.md).
 //!
 //! A cookie holds the verifier, from which the state and the nonce derive, so the flow can end at another Recon. The OM
 //! redeems the code, and returns a temporary console key. The session is then like that of any other key.

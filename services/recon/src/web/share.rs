@@ -1,4 +1,4 @@
-//! Share links (docs/guide/console.md).
+//! Share links (docs/operations/monitoring.md).
 //!
 //! The key of a session signs a link, so Recon stores nothing, and the link ends with that key. A presigned URL cannot
 //! serve: a console key signs no S3 request, and gateways reach only the S3 volumes.

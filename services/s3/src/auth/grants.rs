@@ -1,4 +1,4 @@
-//! Translates between S3's canned ACLs and grants, and native ACL entries (docs/guide/rights.md).
+//! Translates between S3's canned ACLs and grants, and native ACL entries (docs/guide/permissions.md).
 
 use http::HeaderMap;
 use ozone_client::native_acl::{

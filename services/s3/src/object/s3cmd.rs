@@ -1,4 +1,4 @@
-//! The MD5 that `s3cmd sync` needs for a file of another interface (docs/adr/0070).
+//! The MD5 that `s3cmd sync` needs for a file of another interface (docs/design/caching.md).
 //!
 //! s3cmd compares sizes and MD5s, but no times. If a listed ETag is no MD5, it seeks one in the response to a HEAD. Without
 //! that, it silently misses a change that keeps the size.

@@ -1,5 +1,5 @@
 //! Exchanges a token of OpenID Connect for a temporary key, by AssumeRoleWithWebIdentity or as a container endpoint
-//! (docs/guide/sign-in.md). The gateway does not read the token: the OM verifies it.
+//! (docs/operations/users.md). The gateway does not read the token: the OM verifies it.
 
 use std::time::Duration;
 

@@ -57,7 +57,7 @@ fn only_the_documented_commands_differ_from_apache_ozone() {
         .lines()
         .filter(|line| !line.starts_with(' '))
         .collect();
-    let page = fs::read_to_string(dir.join("../../docs/reference/conformance.md")).unwrap();
+    let page = fs::read_to_string(dir.join("../../docs/reference/apache-ozone.md")).unwrap();
     let listed = listed_rows(&page);
     let wrong: Vec<_> = different.symmetric_difference(&listed).collect();
     assert!(

@@ -1,4 +1,4 @@
-//! The rights of docs/guide/rights.md, on a cluster with security on.
+//! The rights of docs/guide/permissions.md, on a cluster with security on.
 
 pub(crate) mod acls;
 pub(crate) mod checked_mount;

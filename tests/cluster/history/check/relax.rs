@@ -261,7 +261,7 @@ fn split_read(read: &Event, events: &[Event]) -> Vec<Event> {
     };
     // The kernel takes a page first and the size second. If its own programs truncate and extend the file in between, it
     // copies the zeros at the end of the old page. A local append also restores the size from before another mount's
-    // truncation, a known defect of descriptors that use the page cache (docs/reference/status.md).
+    // truncation, a known defect of descriptors that use the page cache (docs/reference/limits.md).
     let local = |e: &Event| e.via == read.via;
     let zeros_allowed = truncations().any(|e| local(e) || read.op == Op::Read(Descriptor::Kept))
         && appends().any(local)

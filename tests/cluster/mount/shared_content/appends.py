@@ -208,7 +208,7 @@ def local_truncation():
         os.write(start, b"+")
         began = time.monotonic()
         os.ftruncate(writer, 0)
-        # The mount assumes that this thread takes its reply within 50 ms (docs/reference/status.md).
+        # The mount assumes that this thread takes its reply within 50 ms (docs/reference/limits.md).
         allowed = [b"+"] if time.monotonic() - began < 0.05 else [b"+", b"0"]
         assert os.read(finished, 1) in allowed, f"zeros in round {n}"
     os.close(start)

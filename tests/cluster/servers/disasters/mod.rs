@@ -1,4 +1,4 @@
-//! The runbooks of `docs/operations/disaster-recovery.md`.
+//! The runbooks of `docs/operations/recovery.md`.
 
 pub(crate) mod backups;
 

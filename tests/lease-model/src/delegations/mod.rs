@@ -1,4 +1,4 @@
-//! The model of delegations (docs/internals/leases.md). Its OM decides conflicts by the function of the real one.
+//! The model of delegations (docs/design/caching.md). Its OM decides conflicts by the function of the real one.
 //!
 //! It builds on the results of the other model, and has neither kernels nor clocks: a lease ends at the mount and at the
 //! OM in one step. A change takes effect when it is buffered, or executed by the OM. Its result and its effect must be

@@ -1,4 +1,4 @@
-//! Virtual blocks: ranges of files, which this datanode assembles from blocks, inline data and holes (ADR 35).
+//! Virtual blocks: ranges of files, which this datanode assembles from blocks, inline data and holes (docs/design/data-path.md).
 //!
 //! The id of a virtual block determines its content, so cached maps and checksums never become wrong. A map can only
 //! point to data that has moved, and is then fetched again.

@@ -1,4 +1,4 @@
-//! Writes a block through its pipeline for a Hadoop client, which talks to one datanode only (docs/adr/0033).
+//! Writes a block through its pipeline for a Hadoop client, which talks to one datanode only (docs/design/data-path.md).
 //!
 //! The client has one request in flight, and keeps all data until a PutBlock succeeds. WriteChunk therefore responds
 //! before the chunk is stored, and PutBlock after a quorum has fsynced and committed all chunks.

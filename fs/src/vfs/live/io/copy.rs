@@ -1,4 +1,4 @@
-//! copy_file_range: the OM shares the extents of the source with the target (docs/adr/0027).
+//! copy_file_range: the OM shares the extents of the source with the target (docs/design/metadata.md).
 
 use nix::errno::Errno;
 use ozone_client::ClientError;

@@ -5,7 +5,7 @@
 //! through another one as long as a quorum remains. Otherwise the block is abandoned, and the file writer sends its
 //! uncommitted chunks to a new block. The quorum of a staged block is all members.
 //!
-//! A flush of a single chunk needs no `PutBlock`: the chunk goes to the leader, and carries its commit (docs/adr/0075).
+//! A flush of a single chunk needs no `PutBlock`: the chunk goes to the leader, and carries its commit (docs/design/data-path.md).
 
 mod put;
 mod requests;

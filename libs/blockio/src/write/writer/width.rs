@@ -1,4 +1,4 @@
-//! Decides how many blocks a stream keeps open, and which (docs/adr/0074-wide-streams.md).
+//! Decides how many blocks a stream keeps open, and which (docs/design/data-path.md).
 //!
 //! Example: a stream fills block A, and datanode 1 reports that the disk of A is busy. The client's pool has the blocks B
 //! and C. On datanode 2, B lies on the same disk as A, so the stream opens only C.

@@ -41,7 +41,7 @@ fn test_of(operator: &str, kind: Kind) -> Option<Test> {
 pub(super) fn parse(operator: &str, key: &str, values: &[String]) -> Result<Condition, String> {
     let name = key.to_ascii_lowercase();
     let (kind, _) = keys::find(&name).ok_or_else(|| {
-        format!("the condition key {key} is not supported: see docs/guide/policies.md")
+        format!("the condition key {key} is not supported: see docs/guide/permissions.md")
     })?;
     let (quantifier, rest) = match operator.split_once(':') {
         Some(("ForAnyValue", rest)) => (Quantifier::Any, rest),

@@ -1,4 +1,4 @@
-//! The garbage in each block, the queues of blocks that await a survey, and trimmed ranges (docs/adr/0023).
+//! The garbage in each block, the queues of blocks that await a survey, and trimmed ranges (docs/design/snapshots.md).
 //!
 //! Example: file F has all 32 MiB of block B, and a commit overwrites the first 12. Over a quarter of B is now garbage,
 //! so it is queued. Its survey finds that only the last 20 MiB are needed, and the first 12 are trimmed. If a file has

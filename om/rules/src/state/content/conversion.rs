@@ -1,4 +1,4 @@
-//! The data that awaits conversion to the redundancy of its file (docs/adr/0047).
+//! The data that awaits conversion to the redundancy of its file (docs/design/repair.md).
 //!
 //! Invariant: the bytes of each live reference with a `wanted` redundancy are counted once for its block, which is then
 //! queued, and once for its bucket.

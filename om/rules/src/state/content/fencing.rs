@@ -1,4 +1,4 @@
-//! The stamps that fence buffered changes (docs/adr/0007).
+//! The stamps that fence buffered changes (docs/design/caching.md).
 //!
 //! An inode has one stamp for its content and one for its attributes. Apply refuses a change if another client has set
 //! the stamp after the index in the change's token. Under a delegation, mounts send [`ozone_proto::BUFFERED`], which always

@@ -1,4 +1,4 @@
-//! The rows of the move log, by which a restored OM finds data that has moved since its backup (docs/adr/0080).
+//! The rows of the move log, by which a restored OM finds data that has moved since its backup (docs/design/snapshots.md).
 //!
 //! Invariant: while the OM follows moves, it hands nothing to SCM for deletion. Only then may a freed block or a trimmed
 //! range come back into use, and its entry leaves the queue before the following ends.

@@ -1,4 +1,4 @@
-//! Write leases: the files that hsync has published while their keys stay open (docs/adr/0034).
+//! Write leases: the files that hsync has published while their keys stay open (docs/design/data-path.md).
 //!
 //! Such a file only grows, and no mount has a lease on its row. Its growth therefore invalidates nothing. It must not:
 //! a kernel discards a size that an invalidation overtakes.

@@ -1,4 +1,4 @@
-//! The journal of each bucket: its changes of names, rights and finished content (docs/internals/journal.md).
+//! The journal of each bucket: its changes of names, rights and finished content (docs/design/metadata.md).
 //!
 //! Nothing else in the OM depends on its rows, so they can be trimmed at any time.
 

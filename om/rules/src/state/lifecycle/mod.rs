@@ -1,4 +1,4 @@
-//! Lifecycle rules: which action is due for a key or a version (docs/guide/lifecycle.md).
+//! Lifecycle rules: which action is due for a key or a version (docs/guide/s3.md).
 
 pub mod scan;
 #[cfg(test)]

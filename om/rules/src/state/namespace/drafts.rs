@@ -1,4 +1,4 @@
-//! Drafts: the files of an object store whose changes only mounts see yet (docs/adr/0069).
+//! Drafts: the files of an object store whose changes only mounts see yet (docs/design/metadata.md).
 //!
 //! A draft is in `inodeTable`, so all code that finds a file by its id finds it. [`tables::DRAFT`] has its name. It counts
 //! as usage like a key.

@@ -1,4 +1,4 @@
-//! The drafts that their writers have not published (docs/adr/0098). [`tables::KEPT_DRAFT`] lists them.
+//! The drafts that their writers have not published (docs/design/metadata.md). [`tables::KEPT_DRAFT`] lists them.
 //!
 //! One that has only grown stays under its name. Any other is *set aside*: it becomes an orphan that outlasts its sessions.
 

@@ -2,7 +2,7 @@
 //! of its first name in this index.
 //!
 //! Each name adds a hash of the inode to the link balance of its directory, and the first name subtracts it once for
-//! every name. The balance of a subtree is thus 0 unless an inode has names inside and outside (docs/adr/0022).
+//! every name. The balance of a subtree is thus 0 unless an inode has names inside and outside (docs/design/metadata.md).
 
 use ozone_model::ContentUsage;
 use ozone_om_schema::{FileId, InodeKey, LinkKey};

@@ -1,4 +1,4 @@
-//! The directories of an object store that have rights of their own (docs/guide/rights.md).
+//! The directories of an object store that have rights of their own (docs/guide/permissions.md).
 //!
 //! Such a directory is a key with a trailing slash and a mode from `mkdir` or `chmod`. A marker from S3 has the mode of
 //! any key, and decides nothing.

@@ -1,4 +1,4 @@
-//! Object lock (docs/adr/0051). This file sets locks, and [`guard`] enforces them.
+//! Object lock (docs/design/metadata.md). This file sets locks, and [`guard`] enforces them.
 
 pub(crate) mod guard;
 

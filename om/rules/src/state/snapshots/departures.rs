@@ -1,4 +1,4 @@
-//! Remembers the last inode of each removed name that a snapshot may have (docs/adr/0070).
+//! Remembers the last inode of each removed name that a snapshot may have (docs/design/caching.md).
 //!
 //! Suppose that a snapshot has `report`, and the live tree does not. A restore may bring back its old `Last-Modified` only
 //! if no client can have cached other content under that key. The departure proves that if it has the snapshot's content

@@ -1,4 +1,4 @@
-//! Holds, which keep a snapshot from deletion and renaming (docs/adr/0055).
+//! Holds, which keep a snapshot from deletion and renaming (docs/design/snapshots.md).
 
 use std::time::Duration;
 

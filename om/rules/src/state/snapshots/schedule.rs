@@ -1,4 +1,4 @@
-//! The slots and the retention of snapshot schedules (docs/adr/0055). All periods count in UTC.
+//! The slots and the retention of snapshot schedules (docs/design/snapshots.md). All periods count in UTC.
 
 use std::cmp::Reverse;
 

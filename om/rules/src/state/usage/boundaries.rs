@@ -1,4 +1,4 @@
-//! Keeps all names of a file below the same space quotas, because its content counts for only one (docs/adr/0022).
+//! Keeps all names of a file below the same space quotas, because its content counts for only one (docs/design/metadata.md).
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Reserves the space of a deleted tree whose files have names outside of it, until the purge (docs/adr/0022).
+//! Reserves the space of a deleted tree whose files have names outside of it, until the purge (docs/design/metadata.md).
 //!
 //! Suppose that `old/image` also has the name `new/image`, and that its content counts for `old`. The recursive deletion of
 //! `old` frees that content at once, and only the purge charges it to `new`. Meanwhile, a writer could fill the quota again,

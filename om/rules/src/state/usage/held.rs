@@ -1,4 +1,4 @@
-//! The space of the snapshots with a dated hold, which no administrator can free (docs/adr/0088).
+//! The space of the snapshots with a dated hold, which no administrator can free (docs/design/metadata.md).
 //!
 //! The oldest of them counts with its size. Each later one, and then the bucket itself, adds the space that was *written*
 //! since the one before. A file counts as written with at most its size between two snapshots, so temporary files and

@@ -1,4 +1,4 @@
-//! Charges the blocks that successive versions of a key share only once (docs/adr/0088).
+//! Charges the blocks that successive versions of a key share only once (docs/design/metadata.md).
 //!
 //! Each version counts in full, and a noncurrent one has a *credit* for the bytes that the next newer one maps too. The
 //! credits follow from the rows that an operation has written, so none outlasts the version that pays for it.

@@ -1,4 +1,4 @@
-//! The quota of a user, which limits the sum of the buckets that the user owns (docs/adr/0088).
+//! The quota of a user, which limits the sum of the buckets that the user owns (docs/design/metadata.md).
 //!
 //! Invariant: the row of a user with a quota lists exactly these buckets, and each has `charges_owner`. The user has no
 //! counters that could differ from theirs.

@@ -1,5 +1,5 @@
 //! Defragmentation replaces a checkpoint of the whole database with an extract of its bucket's rows, which shares its
-//! files with that of the previous snapshot (docs/adr/0026). Each OM does this on its own, and no read notices it.
+//! files with that of the previous snapshot (docs/design/snapshots.md). Each OM does this on its own, and no read notices it.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;

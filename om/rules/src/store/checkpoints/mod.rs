@@ -5,7 +5,7 @@
 //! into `shared-900`, and both names are symbolic links to that. The defragmenter gives `a` a directory of its own. When
 //! the snapshot of `b` is deleted, `shared-900` goes too, unless a backup still [reads](Pin) it.
 //!
-//! The symbolic links serve only operators. Copies omit them, and each start makes them again from the rows (docs/adr/0108).
+//! The symbolic links serve only operators. Copies omit them, and each start makes them again from the rows (docs/design/snapshots.md).
 
 mod bucket_rows;
 mod catalog;

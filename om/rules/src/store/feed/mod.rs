@@ -1,4 +1,4 @@
-//! The change feed: the rows that recent commands have written, by log index (docs/adr/0015).
+//! The change feed: the rows that recent commands have written, by log index (docs/design/metadata.md).
 //!
 //! A new reader gets a fuzzy checkpoint: each reply has the changes since the last one, and then the next page of the
 //! tables. A page is never older than the changes before it, and a change that is repeated does no harm, so the copy

@@ -1,4 +1,4 @@
-//! The return of leases, and the one budget for the grants of all sessions (docs/adr/0101).
+//! The return of leases, and the one budget for the grants of all sessions (docs/design/caching.md).
 //!
 //! While the table has room, a session may hold any part of it. Beyond three quarters of the budget, the largest holders are
 //! asked for their oldest leases. Beyond the budget, they must reset their caches.

@@ -1,4 +1,4 @@
-//! Delegations of files: of byte ranges, and of the row of a file that is new or has several names (docs/adr/0029, 0068, 0100).
+//! Delegations of files: of byte ranges, and of the row of a file that is new or has several names (docs/design/caching.md).
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! Grants delegations. This module has those of directories (docs/adr/0028).
+//! Grants delegations. This module has those of directories (docs/design/caching.md).
 //!
 //! Example: mount A asks for the directory `out` before its first create there. The leader offers it, and mount B drops
 //! its lease on `out`. A then creates 100 files in memory. When B lists `out`, the leader holds that request until A

@@ -1,4 +1,4 @@
-//! Recalled files whose data their holder has not sent yet (docs/adr/0103).
+//! Recalled files whose data their holder has not sent yet (docs/design/caching.md).
 
 use std::sync::Arc;
 use std::time::Duration;

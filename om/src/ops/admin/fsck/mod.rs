@@ -1,4 +1,4 @@
-//! Fsck: the OM's answers to `ozone admin fsck` (docs/adr/0020). Each is bounded, and no listing leaves state in the OM.
+//! Fsck: the OM's answers to `ozone admin fsck` (docs/design/repair.md). Each is bounded, and no listing leaves state in the OM.
 
 pub(crate) mod blocks;
 pub mod extents;

@@ -1,4 +1,4 @@
-//! Compares the index of object stores with their keys (docs/adr/0096). A wrong row endangers no data, only the times of
+//! Compares the index of object stores with their keys (docs/design/metadata.md). A wrong row endangers no data, only the times of
 //! directories and file handles.
 
 use ozone_model::prefixes::{ancestors, directory_id, is_number, number_of};

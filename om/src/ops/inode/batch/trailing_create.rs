@@ -1,4 +1,4 @@
-//! The synchronous create at the end of a batch (docs/adr/0029). It must not overtake the mount's buffered changes, and
+//! The synchronous create at the end of a batch (docs/design/caching.md). It must not overtake the mount's buffered changes, and
 //! shares their command.
 
 use ozone_proto::namespace::{Change, CreateRequest, CreateResponse};

@@ -1,4 +1,4 @@
-//! The writes of a Hadoop client, which has no session. Its open key holds its blocks (docs/adr/0033).
+//! The writes of a Hadoop client, which has no session. Its open key holds its blocks (docs/design/data-path.md).
 
 mod allocate;
 pub(crate) mod commit;

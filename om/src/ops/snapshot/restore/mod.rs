@@ -1,4 +1,4 @@
-//! Jobs that make a live tree equal to a snapshot (docs/adr/0056).
+//! Jobs that make a live tree equal to a snapshot (docs/design/snapshots.md).
 //!
 //! Apply reads no checkpoint. The leader therefore [plans](plan) a bounded number of steps, and one command applies them
 //! together with the job's new cursor.

@@ -1,4 +1,4 @@
-//! Hadoop RPC, for Apache Ozone's Java client (docs/adr/0032). [`dispatch`] translates each request into native ones.
+//! Hadoop RPC, for Apache Ozone's Java client (docs/design/data-path.md). [`dispatch`] translates each request into native ones.
 
 mod authentication;
 mod call;

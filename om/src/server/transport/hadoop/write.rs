@@ -1,4 +1,4 @@
-//! CreateFile, CreateKey, AllocateBlock and CommitKey (docs/adr/0033).
+//! CreateFile, CreateKey, AllocateBlock and CommitKey (docs/design/data-path.md).
 
 use ozone_hadoop::om::{CreateFileRequest, CreateFileResponse};
 use ozone_proto::hdds::ReplicationFactor;

@@ -1,4 +1,4 @@
-//! Moves the objects of an S3 store into a bucket, in passes (docs/adr/0115).
+//! Moves the objects of an S3 store into a bucket, in passes (docs/design/snapshots.md).
 //!
 //! Suppose that a job replaces `part-1` and `part-2` by `merged` during the first pass. That pass has copied `part-1`, and
 //! finds `part-2` gone. The second removes `part-1`, and reads only `merged`. Then the operator stops the job, and runs the
@@ -77,7 +77,7 @@ pub(crate) async fn import(
     if objects.is_minio && !options.interim && !knows_hidden {
         return Err(store.refusal(
             "is in MinIO, which lists no key below `a/` while `a` has any version: name such keys with --hidden-keys FILE \
-             (docs/guide/moving-in.md), or add --waive hidden-keys. A pass with --interim needs neither",
+             (docs/guide/migration.md), or add --waive hidden-keys. A pass with --interim needs neither",
         ));
     }
     let hidden = match &options.hidden_keys {

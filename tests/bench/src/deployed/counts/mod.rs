@@ -1,5 +1,5 @@
 //! What one operation costs in each process: instructions, allocations, copied bytes and wake-ups. Unlike rates, these
-//! counts show a change of a few percent. docs/internals/speed.md explains their use.
+//! counts show a change of a few percent. docs/design/data-path.md explains their use.
 
 mod callgrind;
 mod meter;

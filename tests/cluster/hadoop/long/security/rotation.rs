@@ -1,4 +1,4 @@
-//! `ofs://` and `swebhdfs://` across a rotation of the root, by the steps of docs/operations/certificates.md.
+//! `ofs://` and `swebhdfs://` across a rotation of the root, by the steps of docs/operations/security.md.
 
 use std::fs;
 use std::process::Command;

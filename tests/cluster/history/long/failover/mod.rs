@@ -1,4 +1,4 @@
-//! Three OMs and three SCMs on a private network, whose leaders fail. docs/internals/failover-tests.md has the options.
+//! Three OMs and three SCMs on a private network, whose leaders fail. docs/design/testing.md has the options.
 
 mod clock;
 mod cluster;

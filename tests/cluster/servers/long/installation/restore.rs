@@ -53,10 +53,7 @@ fn backups_and_data_disks_restore_the_cluster_on_empty_hosts() {
         hosts.copy(disk, host, host + 5);
     }
 
-    let restore = commands_under(
-        "docs/operations/disaster-recovery.md",
-        "All managers are lost",
-    );
+    let restore = commands_under("docs/operations/recovery.md", "All managers are lost");
     hosts.refuses(6, &page("The first host"), "--restore");
     hosts.refuses(6, &restore, "there is no backup");
     // These lack the key of the root.

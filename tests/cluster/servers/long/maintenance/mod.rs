@@ -1,7 +1,7 @@
 //! The maintenance drill: an operator changes disks and datanodes under load, and goes on as soon as the doctor says
 //! "healthy". At that moment the disks must hold three good copies, or five good units, of all data from before the step.
 //!
-//! docs/internals/maintenance-drill.md has the options.
+//! docs/design/testing.md has the options.
 
 mod disasters;
 mod disk;

@@ -1,4 +1,4 @@
-//! Finds the present places of extents in the move log (docs/adr/0080).
+//! Finds the present places of extents in the move log (docs/design/snapshots.md).
 //!
 //! A record only says that a copy was made. For example, a backup maps file F to block A. Conversion has since copied A
 //! to B, and a rewrite has copied half of B to C. A is deleted, and that half of B is trimmed. The journal yields all

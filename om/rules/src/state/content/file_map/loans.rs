@@ -1,4 +1,4 @@
-//! Copies that borrow the map of their source (docs/adr/0095).
+//! Copies that borrow the map of their source (docs/design/caching.md).
 //!
 //! A new *borrower* has one extent without a source, which stands for the same range of its *lender*. Before the lender
 //! changes a range, the borrower gets the old extents of that range. Before the lender is purged, it gets all others.

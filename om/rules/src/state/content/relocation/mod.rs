@@ -1,4 +1,4 @@
-//! Leads snapshots to data that has moved since their checkpoints (docs/adr/0079).
+//! Leads snapshots to data that has moved since their checkpoints (docs/design/repair.md).
 //!
 //! Snapshot S maps file F to block A, and compaction copies those bytes to block B. The command that redirects F also
 //! records the relocation from A to B, and gives S a reference to B. The next survey of A finds that S reads nothing

@@ -1,4 +1,4 @@
-//! The names that were below a directory when it was renamed or deleted (docs/internals/journal.md).
+//! The names that were below a directory when it was renamed or deleted (docs/design/metadata.md).
 //!
 //! The journal has one entry for such a change, but S3 has an event for each key. The walk finds the directories by their ids,
 //! wherever they are now. A name that has changed since is described by its first later change.

@@ -1,4 +1,4 @@
-//! Cursors over the tree of a filesystem-optimized bucket. `docs/adr/0063-tree-walks.md` names the walks that need
+//! Cursors over the tree of a filesystem-optimized bucket. `docs/design/metadata.md` names the walks that need
 //! another algorithm.
 
 mod directory;

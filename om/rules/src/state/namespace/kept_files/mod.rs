@@ -1,4 +1,4 @@
-//! The deleted and replaced files that a bucket keeps for a time (docs/adr/0117).
+//! The deleted and replaced files that a bucket keeps for a time (docs/design/metadata.md).
 //!
 //! Each removed name has an *entry* in [`tables::KEPT_FILE`]. That of a directory holds its row. Any other inode becomes an
 //! orphan that outlasts its sessions, like a [draft](super::kept_drafts) that is set aside.

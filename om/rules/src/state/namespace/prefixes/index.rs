@@ -1,4 +1,4 @@
-//! The rows of the directories of object stores (docs/adr/0096). A row holds the times of its directory, and resolves its
+//! The rows of the directories of object stores (docs/design/metadata.md). A row holds the times of its directory, and resolves its
 //! file handle. It never decides whether a reader sees the directory.
 //!
 //! Invariant: if a directory has a row, all above it have one, except the root. So a change stops at the first directory that

@@ -1,4 +1,4 @@
-//! An object store as the tree that mounts see (docs/adr/0069).
+//! An object store as the tree that mounts see (docs/design/metadata.md).
 //!
 //! A directory exists while a key or a draft has its prefix, or while the mount that has emptied it lives. Its *marker*, the
 //! key that equals the prefix, stores its attributes, and the [`index`] its times.

@@ -1,4 +1,4 @@
-//! The versions of keys in object-store buckets (docs/adr/0050).
+//! The versions of keys in object-store buckets (docs/design/metadata.md).
 //!
 //! An *entry* of a key is a version or a delete marker. Invariant: the newest entry is in `keyTable` unless it is a
 //! marker. All others are in `inodeTable`, under their object ids, and [`tables::VERSION`] orders them.

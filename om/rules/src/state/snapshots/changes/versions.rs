@@ -1,4 +1,4 @@
-//! Extends a comparison by noncurrent versions and delete markers (docs/adr/0082).
+//! Extends a comparison by noncurrent versions and delete markers (docs/design/snapshots.md).
 //!
 //! They follow the names, in the order of their object ids. Each is an entry of the root whose name is its address, so a
 //! version that becomes noncurrent looks like a renamed file.

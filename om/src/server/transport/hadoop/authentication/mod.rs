@@ -1,4 +1,4 @@
-//! Finds the user of a connection (docs/adr/0036).
+//! Finds the user of a connection (docs/design/security.md).
 
 mod sasl;
 

@@ -1,4 +1,4 @@
-//! Opens files for reading. The client concatenates whole blocks, so it gets virtual blocks instead of extents (ADR 35).
+//! Opens files for reading. The client concatenates whole blocks, so it gets virtual blocks instead of extents (docs/design/data-path.md).
 
 mod hosts;
 mod locations;

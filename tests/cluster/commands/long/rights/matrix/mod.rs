@@ -1,4 +1,4 @@
-//! Every entry of the table in docs/guide/rights.md, by every kind of user on every interface.
+//! Every entry of the table in docs/guide/permissions.md, by every kind of user on every interface.
 
 mod actions;
 mod fixture;

@@ -1,8 +1,8 @@
-//! Parses the table of operations in docs/guide/rights.md, and evaluates its rights.
+//! Parses the table of operations in docs/guide/permissions.md, and evaluates its rights.
 
 use std::collections::BTreeSet;
 
-const PAGE: &str = include_str!("../../../../../../docs/guide/rights.md");
+const PAGE: &str = include_str!("../../../../../../docs/guide/permissions.md");
 const RIGHTS: [(&str, char); 7] = [
     ("READ", 'r'),
     ("WRITE", 'w'),
