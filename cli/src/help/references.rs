@@ -26,7 +26,7 @@ ozone getconf list --describe                # all values, with their descriptio
 A process reads its settings when it starts. Each of these sources overrides the ones before it:
 
 1. The default.
-2. The [settings of the cluster](../operations/settings.md), on a host of `ozone init` or `ozone join`.
+2. The [settings of the cluster](../operations/installation.md), on a host of `ozone init` or `ozone join`.
 3. The file of `--conf`, or else `ozone-site.xml` in `$OZONE_CONF_DIR`, `/etc/hadoop` or `/etc/ozone`.
 4. The environment variable `OZONE-SITE.XML_<name>`.
 5. `--set <name>=<value>`.

@@ -28,9 +28,10 @@ use super::{
 };
 use crate::error::FAILED;
 use crate::mount::deaths::{self, Records};
+use crate::mount::helper;
 use crate::notices::Notices;
 use crate::signals::{self, StopSignals};
-use crate::{exit_now, monitoring, mount_helper};
+use crate::{exit_now, monitoring};
 
 /// How long a mount in progress gets to complete after a stop signal.
 const MOUNT_GRACE: Duration = Duration::from_secs(2);

@@ -100,7 +100,7 @@ impl Accounts<'_> {
     /// Refuses a value of `ozone.administrators` that names a disabled user, because SCM would obey that user.
     pub async fn check_administrators(self, list: &str) -> Result<()> {
         for name in list.split(',').map(str::trim).filter(|it| !it.is_empty()) {
-            check_enabled(self.info_user(name).await?)?;
+            check_enabled(&self.info_user(name).await?)?;
         }
         Ok(())
     }

@@ -48,8 +48,9 @@ impl Sharing {
         last_met.is_some()
     }
 
-    #[cfg(test)]
-    pub(crate) fn let_period_pass(&self) {
+    /// Behaves as if no two users had met for [`SHARED_PERIOD`]. For tests.
+    #[doc(hidden)]
+    pub fn let_period_pass(&self) {
         *self.last_met.lock() = Some(Instant::now() - SHARED_PERIOD);
     }
 }

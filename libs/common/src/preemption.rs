@@ -32,7 +32,7 @@ pub fn point() {
 }
 
 /// Polls the `work` of a request, unless it is deferred.
-pub(crate) fn poll<F: Future>(
+pub fn poll<F: Future>(
     op: &'static str,
     work: Pin<&mut F>,
     context: &mut Context<'_>,

@@ -17,7 +17,7 @@ const MAX_INCLUDES: usize = 8;
 const MAX_QUOTED_CHARS: usize = 40;
 
 /// Formats keys and values.
-pub(crate) fn format<'a>(properties: impl Iterator<Item = (&'a str, &'a str)>) -> String {
+pub fn format<'a>(properties: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     let line = |(key, value)| {
         format!(
             "  <property><name>{}</name><value>{}</value></property>\n",

@@ -131,7 +131,7 @@ pub struct Reclaim {
     /// How long a freed block is kept for readers that may still hold its location.
     pub grace: Duration,
     pub gate: BackupGate,
-    pub journal: Journal,
+    pub journal: MoveLogWriter,
     /// Monotonic time of the next regular round.
     pub due: Duration,
 }

@@ -61,7 +61,7 @@ fn packages_contain_a_working_binary_and_man_pages() {
     for file in [
         "./usr/bin/ozone",
         "./usr/sbin/mount.ozone",
-        "./usr/share/doc/ozone/docs/operations/disaster-recovery.md",
+        "./usr/share/doc/ozone/docs/operations/recovery.md",
         "./usr/share/doc/ozone/html/index.html",
         "ozone-om.service",
         template,

@@ -35,7 +35,7 @@ pub(crate) fn without_certificate(cluster: &Daemons) -> ClientIdentity {
     roots.add(bundle.root().clone()).unwrap();
     #[expect(
         deprecated,
-        reason = "docs/dependencies.md explains the choice of ring"
+        reason = "docs/design/architecture.md explains the choice of ring"
     )]
     let mut config = rustls::ClientConfig::builder_with_provider(Arc::new(
         rustls::crypto::ring::default_provider(),
