@@ -15,7 +15,7 @@ use nix::unistd::{AccessFlags, access};
 use ozone_common::report;
 use ozone_common::units::{rounded_duration, rounded_size};
 use ozone_config::HostPort;
-use ozone_disk::mount_table::pool_of;
+use ozone_disk::data_dir::{existing, pool};
 
 use super::account::{Account, Tier};
 use super::service::{Service, port};
@@ -61,7 +61,7 @@ pub(super) fn run(plan: &Plan) -> Result<()> {
     );
     let mut devices = BTreeMap::new();
     for disk in &disks {
-        if let Some(other) = devices.insert(pool(existing(disk))?, disk) {
+        if let Some(other) = devices.insert(pool(disk)?, disk) {
             ensure!(
                 !disk.starts_with(other) && !other.starts_with(disk),
                 "--disk names {} twice",
@@ -117,15 +117,6 @@ fn other_entry(dir: &Path, expected: &[&str]) -> Option<String> {
     let entries = dir.read_dir().ok()?.flatten();
     let mut names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
     names.find(|name| !expected.contains(&name.as_str()))
-}
-
-pub(super) fn existing(dir: &Path) -> &Path {
-    dir.ancestors().find(|it| it.exists()).unwrap_or(dir)
-}
-
-/// Returns the same name for all directories that share their free space.
-pub(super) fn pool(dir: &Path) -> std::io::Result<String> {
-    Ok(pool_of(dir, dir.metadata()?.dev()))
 }
 
 fn check_address(address: &str) -> Result<()> {

@@ -6,8 +6,8 @@ use anyhow::{Result, bail, ensure};
 use clap::Args;
 use ozone_backup::Location;
 use ozone_common::report;
-use ozone_disk::RealDisk;
 use ozone_disk::version_file::VersionFile;
+use ozone_disk::{RealDisk, data_dir};
 
 use super::credentials::{self, PENDING};
 use super::files;
@@ -149,7 +149,7 @@ pub(super) fn own_cluster(host: &Host) -> Result<Option<String>> {
 /// Returns a disk of this host that a datanode has formatted.
 pub(super) fn used_disk(host: &Host) -> Result<Option<PathBuf>> {
     let mut disks = host.disks()?.into_iter();
-    Ok(disks.find(|it| it.join("hdds/VERSION").exists()))
+    Ok(disks.find(|it| data_dir::is_formatted(it)))
 }
 
 fn check_no_data(host: &Host) -> Result<()> {

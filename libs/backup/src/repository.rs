@@ -2,12 +2,11 @@
 
 use std::collections::HashSet;
 use std::fmt;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ozone_config::Config;
-use ozone_disk::mount_table::pool_of;
+use ozone_disk::data_dir::{is_formatted, pool};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -68,14 +67,13 @@ impl Location {
         let Place::Local(dir) = &self.place else {
             return Vec::new();
         };
-        let own = pool(&dirs.db);
-        if pool(dir) != own {
+        let own = pool(&dirs.db).ok();
+        if pool(dir).ok() != own {
             return Vec::new();
         }
         // A host may have no datanode.
         let disks = self.config.get_dirs(DISKS).unwrap_or_default().into_iter();
-        // The directory of a disk that is not mounted lacks that file.
-        let apart = disks.filter(|it| it.join("hdds/VERSION").exists() && pool(it) != own);
+        let apart = disks.filter(|it| is_formatted(it) && pool(it).ok() != own);
         let on_disk = |disk: PathBuf| Self {
             place: Place::Local(disk.join("backups")),
             key_file: self.key_file_of_copies(),
@@ -222,12 +220,6 @@ impl Location {
             stop,
         })
     }
-}
-
-/// Names the filesystem that has `path`, or will have it once it is created.
-fn pool(path: &Path) -> Option<String> {
-    let of_existing = |it: &Path| Some(pool_of(it, it.metadata().ok()?.dev()));
-    path.ancestors().find_map(of_existing)
 }
 
 impl fmt::Display for Location {

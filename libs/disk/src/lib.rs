@@ -4,6 +4,7 @@
 //! Callers rely only on POSIX guarantees: a write is durable after [`DiskFile::sync_data`], and a create, rename or
 //! remove after [`Disk::sync_dir`] of its directory. All calls block.
 
+pub mod data_dir;
 mod direct;
 mod faulty;
 mod huge_pages;

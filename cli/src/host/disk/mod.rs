@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Subcommand;
 use ozone_common::report;
 use ozone_config::{Config, DiskDir};
+use ozone_disk::data_dir;
 use serde_json::json;
 
 use self::health::Health;
@@ -227,7 +228,7 @@ fn check_drained(host: &Host, old: &Path, new: &Path) -> Result<()> {
 
 /// Refuses a directory that overlaps a disk. One that seems to have no disk of its own must exist, and gets a warning.
 fn check_place(host: &Host, dir: &Path, health: &Health) -> Result<()> {
-    let (name, found) = (dir.display(), preflight::existing(dir));
+    let (name, found) = (dir.display(), data_dir::existing(dir));
     ensure!(
         found == dir || Some(found) == dir.parent(),
         "the parent of {name} does not exist: mount the disk first"
@@ -254,8 +255,8 @@ fn check_place(host: &Host, dir: &Path, health: &Health) -> Result<()> {
 
 /// Whether `dir` seems to have no disk of its own.
 fn is_shared(host: &Host, dir: &Path, health: &Health) -> Result<bool> {
-    let pool = preflight::pool(preflight::existing(dir))?;
-    let shares = |other: &Path| preflight::pool(other).is_ok_and(|it| it == pool);
+    let pool = data_dir::pool(dir)?;
+    let shares = |other: &Path| other.exists() && data_dir::pool(other).is_ok_and(|it| it == pool);
     let mut others = host.disks()?;
     others.retain(|it| it != dir && !health.failed.contains_key(it));
     Ok(shares(Path::new("/")) || others.iter().any(|it| shares(it)))
