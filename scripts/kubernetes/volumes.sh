@@ -8,7 +8,7 @@ cd "$(dirname "$0")/../.."
 
 [[ ${1:-} == --inside ]] || exec scripts/kubernetes/node.sh run scripts/kubernetes/volumes.sh --inside
 source scripts/steps.sh
-readonly GUIDE=docs/guide/kubernetes-volumes.md
+readonly GUIDE=docs/operations/kubernetes.md
 
 kubectl() {
   command kubectl --namespace ozone "$@"
@@ -142,7 +142,7 @@ trap '(($? == 0)) || show_logs >&2' EXIT
 
 # shellcheck disable=SC2034
 IMAGE=localhost/ozone:test SIDECARS='none,sidecars.provisioner.enabled=false,sidecars.resizer.enabled=false'
-follow $GUIDE Install
+follow $GUIDE 'Install the CSI driver'
 eventually kubectl wait csinode/node --for 'jsonpath={.spec.drivers[0].name}=ozone.csi' --timeout 1s
 
 claim shared
@@ -176,7 +176,7 @@ refuses 'pre-upgrade hooks failed' command helm upgrade ozone-csi deploy/helm/oz
   --set image=localhost/ozone:absent --timeout 10s
 equal "$(plugin_image)" localhost/ozone:test
 check_writer 'a pull that does not end'
-follow $GUIDE 'Upgrades and failures'
+follow $GUIDE 'Upgrade the CSI driver'
 equal "$(plugin_image)" $IMAGE
 equal "$(kubectl get pods --selector app.kubernetes.io/component=pull -o name)" ''
 check_writer 'the upgrade of the driver'
