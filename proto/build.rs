@@ -86,6 +86,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".ozone.namespace.InodeRow.receipt")
         .boxed(".ozone.namespace.BucketRow.mirror")
         .boxed(".hadoop.ozone.BucketInfo.mirror")
+        .boxed(".hadoop.ozone.GetBucketPolicyResponse.bucketOfSnapshot")
         .boxed(".ozone.namespace.CopyRangeRequest.page")
         .boxed(".ozone.namespace.InodeRow.object_version")
         .boxed(".hadoop.ozone.BucketInfo.conversion")

@@ -186,6 +186,7 @@ impl Objects {
         let request = GetBucketPolicyRequest {
             volume_name: volume.to_owned(),
             bucket_name: bucket.to_owned(),
+            snapshot: None,
         };
         call!(self, GetBucketPolicy, GetBucketPolicy, request)
     }

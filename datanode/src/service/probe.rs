@@ -46,6 +46,7 @@ impl DatanodeMonitorService for ProbeService {
             started_ms: self.reporter.started_ms(),
             heartbeat_ticket: self.reporter.heartbeat_ticket(),
             lagging_pipelines: lagging.into_iter().flatten().collect(),
+            unfinished_search: 0,
         }))
     }
 }

@@ -81,9 +81,11 @@ impl Mount {
 
     fn finish(&mut self, file: &InodeRef) {
         let (session, files) = (self.session, vec![file.clone()]);
-        let response = self
-            .om
-            .call(Body::FinishFiles(FinishFilesRequest { session, files }));
+        let response = self.om.call(Body::FinishFiles(FinishFilesRequest {
+            session,
+            files,
+            locks: false,
+        }));
         assert_eq!(response.status(), Status::Ok);
     }
 

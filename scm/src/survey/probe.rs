@@ -135,6 +135,7 @@ impl Prober {
         let request = ProbeRequest {
             datanode_uuid: node.to_string(),
             pipelines,
+            search: 0,
         };
         let response = match timeout(TIMEOUT, client.probe(request)).await {
             Ok(Ok(response)) => response.into_inner(),

@@ -77,6 +77,7 @@ pub fn on_change(apply: &mut Apply<'_>, file: &InodeRef, writer: &str) -> Result
         since: old.as_ref().map_or(apply.index, |it| it.since),
         user: user.to_owned(),
         host: command.caller.host.clone(),
+        awaits_lock: false,
     };
     if old.as_ref() != Some(&mark) {
         apply.put(tables::UNFINISHED, &key, &mark);

@@ -138,6 +138,7 @@ impl ReadOperation for GetBucketPolicyRequest {
             document: rules.policy.map(|_| rules.policy_text),
             prefix_acls: rules.prefixes,
             enforces_acls: None,
+            bucket_of_snapshot: None,
         })
     }
 

@@ -58,7 +58,11 @@ impl WriteOperation for FinishFilesRequest {
 pub(crate) fn requests(session: u64, files: &[InodeRef]) -> Vec<OmRequest> {
     let request = |page: &[InodeRef]| {
         let files = page.to_vec();
-        internal_request(Body::FinishFiles(FinishFilesRequest { session, files }))
+        internal_request(Body::FinishFiles(FinishFilesRequest {
+            session,
+            files,
+            locks: false,
+        }))
     };
     files.chunks(PAGE).map(request).collect()
 }

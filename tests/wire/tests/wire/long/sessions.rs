@@ -201,6 +201,7 @@ async fn the_leader_announces_the_closed_file_of_a_mount_that_reports_none() {
     let finish = Body::FinishFiles(FinishFilesRequest {
         session: mount.session,
         files: Vec::from_iter(file),
+        locks: false,
     });
     assert_eq!(mount.call(finish).await.status(), Status::PermissionDenied);
     let entry = wait_for(TIMEOUT, || {
