@@ -58,3 +58,4 @@ pub use setup::rebuild::Rebuild;
 #[doc(hidden)]
 pub use setup::synthetic::add_synthetic_containers;
 pub use setup::{bootstrap, bootstrap_unless_primary, init, init_if_primary, survivor};
+pub use state::tables::ALL as TABLES;

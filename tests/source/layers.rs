@@ -50,7 +50,7 @@ fn allowed(name: &str) -> Option<&'static [&'static str]> {
         "kv" => Some(&["common"]),
         "rpc" => Some(&["proto", "common"]),
         "raft" => Some(&["proto", "common", "rpc"]),
-        "backup" => Some(&["proto", "common", "raft", "s3-client"]),
+        "backup" => Some(&["proto", "common", "kv", "raft", "s3-client"]),
         "security" => Some(&["proto", "common", "rpc"]),
         "om-rules" | "scm" | "datanode" => Some(FOUNDATIONS),
         "om" => Some(&[

@@ -57,7 +57,7 @@ const SERVICES_KEY: &[u8] = b"Services";
 /// Key of the cluster's settings in [`STATEFUL_SERVICE_CONFIG`].
 const SETTINGS_KEY: &[u8] = b"Settings";
 
-pub(crate) const ALL: &[TableSpec] = &[
+pub const ALL: &[TableSpec] = &[
     TableSpec::lookup(PIPELINES),
     TableSpec::lookup(CONTAINERS),
     TableSpec::lookup(DATANODES),

@@ -16,7 +16,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Group {
     /// Starts a pass now. The first clean pass after a restore removes the old state.
-    pub(crate) fn request_scrub(&self) {
+    pub fn request_scrub(&self) {
         self.service.scrub_due.notify_one();
     }
 
