@@ -136,6 +136,7 @@ impl Tokens {
             virtual_block: None,
             cipher: None,
             origin: None,
+            holder: None,
             units: None,
             is_staged: false,
             owner: own_id.to_owned(),

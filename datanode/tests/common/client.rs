@@ -38,6 +38,7 @@ pub fn sign(key: &SecretKey, block: (i64, i64), expires_ms: u64, modes: Vec<Acce
 pub fn claims(block: (i64, i64), expires_ms: u64, modes: Vec<AccessMode>) -> BlockTokenSecret {
     BlockTokenSecret {
         origin: None,
+        holder: None,
         virtual_block: None,
         cipher: None,
         units: None,

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use ozone_proto::scm::TrustList;
+use ozone_proto::scm::{TokenHolder, TrustList};
 use parking_lot::RwLock;
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
@@ -75,6 +75,13 @@ impl LiveCredentials {
     /// Whether the trust list calls for a new certificate.
     pub fn is_outdated(&self) -> Result<bool, CredentialError> {
         trust::is_outdated(&self.checks().list, &self.credentials())
+    }
+
+    /// Whether the trust list has ended the block tokens of `holder`.
+    pub fn is_revoked(&self, holder: &TokenHolder) -> bool {
+        let checks = self.checks();
+        let mut revocations = checks.list.revocations.iter();
+        revocations.any(|it| trust::covers_tokens(it, holder))
     }
 
     /// Returns the current credentials.

@@ -15,6 +15,7 @@ use ozone_common::ids::BlockId;
 use ozone_proto::hdds::block_token_secret_proto::AccessModeProto;
 use ozone_proto::hdds::{BlockTokenSecretProto, Pipeline, Uuid as UuidProto};
 use ozone_proto::namespace::Secret;
+use ozone_proto::scm::TokenHolder;
 use ozone_proto::virtual_block::VirtualBlock;
 use parking_lot::RwLock;
 use prost::Message;
@@ -137,6 +138,8 @@ pub enum TokenError {
 pub struct BlockTokenSecret {
     /// The encoded `LoadOrigin` of a Hadoop client.
     pub origin: Option<Vec<u8>>,
+    /// The client whose revocation ends the token. `None` without security, and in the tokens of servers.
+    pub holder: Option<Box<TokenHolder>>,
     /// Short name of the user.
     pub owner: String,
     pub block: BlockId,
@@ -175,6 +178,7 @@ impl BlockTokenSecret {
         let secret = BlockTokenSecretProto {
             owner_id: self.owner.clone(),
             origin: self.origin.clone().map(Into::into),
+            holder: self.holder.as_ref().map(|it| it.encode_to_vec().into()),
             block_id: service.clone(),
             expiry_date: self.expires_ms,
             pipeline: self.pipeline.clone(),
@@ -338,6 +342,11 @@ impl TokenVerifier {
         }
         Ok(BlockTokenSecret {
             origin: proto.origin.as_deref().map(<[u8]>::to_vec),
+            holder: proto
+                .holder
+                .map(Box::<TokenHolder>::decode)
+                .transpose()
+                .map_err(malformed)?,
             owner,
             block,
             expires_ms: proto.expiry_date,
@@ -438,6 +447,7 @@ mod tests {
     fn secret() -> BlockTokenSecret {
         BlockTokenSecret {
             origin: None,
+            holder: None,
             virtual_block: None,
             cipher: None,
             units: None,

@@ -73,6 +73,8 @@ pub const POLICY: Table<PolicyKey, PolicyRow> = Table::new(META.name);
 pub const IDENTITIES: Table<IdentitiesKey, IdentitiesRow> = Table::new(META.name);
 /// The uids for which the OMs have found an account, with its last name.
 pub const ACCOUNT: Table<AccountKey, String> = Table::new(META.name);
+/// The revocations that SCM has yet to receive, with the time in ms at which each was queued.
+pub const REVOCATION: Table<RevocationKey, Counter> = Table::new(META.name);
 /// The issuers of OpenID Connect.
 pub const ISSUER: Table<IssuerKey, IssuerRow> = Table::new(META.name);
 /// The user that a claim has created for each subject.

@@ -115,6 +115,7 @@ registry! {
         UpdateSession => UpdateSession,
         ReclaimSnapshot => ReclaimSnapshot,
         RecordIdentity => RecordIdentity,
+        QueueRevocation => QueueRevocation,
         RecordLostFiles => RecordLostFiles,
         ReleaseBlocks => ReleaseBlocks,
         ReleaseSnapshot => ReleaseSnapshot,

@@ -253,6 +253,7 @@ impl Tokens {
             virtual_block: None,
             cipher: None,
             origin: None,
+            holder: None,
             units: None,
             is_staged: false,
             modes: vec![AccessMode::Read],

@@ -7,13 +7,14 @@ use ozone_common::clock::Clock;
 use ozone_config::public::Endpoint;
 use ozone_config::{Config, HostPort};
 use ozone_proto::scm::{
-    CertificateList, PublicHost, Revocation, RevokeCertificatesRequest, Setting, TrustList,
+    CertificateList, PublicHost, Revocation, RevokeBlockTokensRequest, RevokeCertificatesRequest,
+    Setting, TrustList,
 };
 use ozone_security::hosts::{addresses_of, requested_hosts};
 use ozone_security::identity::Role;
 use ozone_security::oids::Oids;
 use ozone_security::summary::{Lineage, Summary};
-use ozone_security::trust::{covers, missing_from, public_host};
+use ozone_security::trust::{BLOCK_TOKENS_OF, covers, missing_from, public_host};
 
 use super::records::{Record, Status, usable_lineages};
 use super::signing::is_unrecorded;
@@ -460,6 +461,26 @@ impl Revocations {
             ..Default::default()
         };
         self.revoke_certificates(&request).await
+    }
+
+    /// Ends the block tokens of a disabled user. Her certificates stay valid, because she may be enabled again.
+    pub(crate) async fn revoke_block_tokens(
+        &self,
+        request: &RevokeBlockTokensRequest,
+    ) -> Result<(), ScmError> {
+        self.log.require_leader()?;
+        if request.user.len() > MAX_ID {
+            return Err(ScmError::BadRequest("the user name is too long".to_owned()));
+        }
+        self.add(vec![Revocation {
+            id: format!("{BLOCK_TOKENS_OF}{}", request.user),
+            at_ms: request.at_ms,
+            until_ms: request.until_ms,
+            // As with replaced certificates, such entries may fill only half of the list.
+            replaced: true,
+            ..Revocation::default()
+        }])
+        .await
     }
 
     /// Takes back the revocations that an OM has kept while SCM went back in time.

@@ -6,7 +6,7 @@ mod tests;
 mod upgrade;
 mod verifier;
 
-use ozone_proto::scm::{Revocation, TrustList};
+use ozone_proto::scm::{Revocation, TokenHolder, TrustList};
 use rustls::pki_types::CertificateDer;
 
 pub use self::follower::load_copy;
@@ -26,6 +26,20 @@ pub fn covers(revocation: &Revocation, certificate: &Summary) -> bool {
         _ if certificate.is_root => false,
         0 => revocation.id == certificate.subject.id && lineage.since_ms <= revocation.at_ms,
         serial => serial == certificate.serial || serial == lineage.serial,
+    }
+}
+
+/// The id of a revocation that ends the block tokens of a user, but none of her certificates, is this prefix and her name.
+pub const BLOCK_TOKENS_OF: &str = "block-tokens:";
+
+/// Whether `revocation` applies to the block tokens that `holder` has received.
+pub(crate) fn covers_tokens(revocation: &Revocation, holder: &TokenHolder) -> bool {
+    let (id, at_ms) = (&revocation.id, revocation.at_ms);
+    match (revocation.serial, id.strip_prefix(BLOCK_TOKENS_OF)) {
+        (0, Some(user)) => user == holder.id && holder.requested_ms <= at_ms,
+        (0, None) if holder.serial == 0 => *id == holder.id && holder.requested_ms <= at_ms,
+        (0, None) => *id == holder.id && holder.since_ms <= at_ms,
+        (serial, _) => serial == holder.serial || serial == holder.first_serial,
     }
 }
 

@@ -95,6 +95,10 @@ pub enum Feature {
     KeptLosses,
     /// The copy of a key admits no more users than its source.
     NarrowCopies,
+    /// The revocations for removed OMs and disabled users are queued until SCM has them.
+    QueuedRevocations,
+    /// A change by id needs the names of the hidden directories above it.
+    KnownNamesOfChanges,
     /// The keys of a filesystem bucket have escapes, and mounts can remove the keys of an object store that are no paths.
     EscapedNames,
     /// A `Deny` also applies to the keys that the rename of a directory makes, and in a session policy to the source of a link.
@@ -135,6 +139,7 @@ impl Feature {
             | Self::Journal
             | Self::Undelete
             | Self::ProvisionalMarkers => 18,
+            Self::QueuedRevocations | Self::KnownNamesOfChanges => 19,
             Self::EscapedNames | Self::DenialsOfTargets => 19,
             Self::LateBatches | Self::ConditionalAttributes => 19,
             Self::DefaultUndelete | Self::KeptAncestors | Self::KeptLosses | Self::NarrowCopies => {

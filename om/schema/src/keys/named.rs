@@ -81,6 +81,8 @@ named_keys! {
     struct WebhookKey tag(b"#WEBHOOK/");
     /// `#ACCOUNT/<uid>`
     struct AccountKey tag(b"#ACCOUNT/");
+    /// `#REVOCATION/<id>`
+    struct RevocationKey tag(b"#REVOCATION/");
     /// `#OWNER/`, bucket id (8 bytes, big endian), user, 0xff, gid (4 bytes, big endian). No UTF-8 text has 0xff.
     struct OwnerKey tag(b"#OWNER/");
 }
@@ -227,6 +229,18 @@ impl IssuerKey {
 
     /// The name of the issuer.
     pub fn name(&self) -> String {
+        String::from_utf8_lossy(after_slashes(&self.0, 1)).into_owned()
+    }
+}
+
+impl RevocationKey {
+    /// The revocation of `id`, as SCM's trust list names it.
+    pub fn new(id: &str) -> Self {
+        Self([Self::TAG, id.as_bytes()].concat())
+    }
+
+    /// The id that is revoked.
+    pub fn id(&self) -> String {
         String::from_utf8_lossy(after_slashes(&self.0, 1)).into_owned()
     }
 }

@@ -63,6 +63,7 @@ fn named_keys_keep_their_bytes() {
     );
     pin(IssuerRuleKey::new(7), b"#ISSUERRULE/\0\0\0\0\0\0\0\x07");
     pin(AccountKey::new(7), "#ACCOUNT/7");
+    pin(RevocationKey::new("id"), "#REVOCATION/id");
     pin(UserKey::new("ann"), "#USER/ann");
     pin(GroupKey::new("team"), "#GROUP/team");
     pin(PolicyKey::new("read"), "#POLICY/read");

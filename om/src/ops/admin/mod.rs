@@ -7,4 +7,5 @@ pub(crate) mod leaked_blocks_delete;
 mod lost_files;
 pub(crate) mod members;
 pub(crate) mod open_files_list;
+pub(crate) mod revocations;
 pub(crate) mod secret_key;

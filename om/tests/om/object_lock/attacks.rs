@@ -21,7 +21,7 @@ pub(crate) const EXEMPT: &[&str] = &[
     "ChangeIssuer RecordSignIn SignIn StorePublished",
     "AdvanceDeliveries ListWebhooks SetWebhook",
     "EditIdentity ExplainAccess RecordIdentity SyncIdentities",
-    "BeginEpoch FinalizeLayout RecordLostFiles RemoveOm TransferLeadership OpenSession UpdateSession ReserveIds",
+    "BeginEpoch FinalizeLayout QueueRevocation RecordLostFiles RemoveOm TransferLeadership OpenSession UpdateSession ReserveIds",
     "DeleteSnapshotRequest ReclaimSnapshot RenameSnapshotRequest",
     // They change only rights, quotas or advisory locks.
     "AddAclRequest RemoveAclRequest SetAclRequest SetBucketPolicy DelegateLocks SetLocks",

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use ozone_proto::scm::{
     CertificateList, GetTrustListRequest, GetTrustListResponse, RenewCertificateRequest,
-    RevokeOmRequest, SignCertificateResponse,
+    RevokeBlockTokensRequest, RevokeOmRequest, SignCertificateResponse,
 };
 use ozone_rpc::server::PeerInfo;
 use ozone_security::credentials::from_pem;
@@ -179,6 +179,15 @@ impl SecurityService {
             .renew_certificate(csr_pem.clone(), &summary, origin(request))
             .await;
         renewed.map_err(|error| status(&self.log, &error))
+    }
+
+    pub(super) async fn serve_revoke_block_tokens(
+        &self,
+        request: &Request<RevokeBlockTokensRequest>,
+    ) -> Result<(), Status> {
+        require(request, &self.identity, &[Role::Om])?;
+        let outcome = self.revocations.revoke_block_tokens(request.get_ref());
+        outcome.await.map_err(|error| status(&self.log, &error))
     }
 
     pub(super) async fn serve_revoke_om(

@@ -14,8 +14,8 @@ use ozone_proto::scm::{
     CertificateList, CreateJoinTokenRequest, CreateJoinTokenResponse, DataKeyList,
     GetCaCertificatesRequest, GetCaCertificatesResponse, GetSecretKeysRequest,
     GetSecretKeysResponse, GetTrustListRequest, GetTrustListResponse, RedeemJoinTokenRequest,
-    RenewCertificateRequest, RevokeOmRequest, SignCertificateRequest, SignCertificateResponse,
-    SignWithRootRequest,
+    RenewCertificateRequest, RevokeBlockTokensRequest, RevokeOmRequest, SignCertificateRequest,
+    SignCertificateResponse, SignWithRootRequest,
 };
 use ozone_rpc::channel::Channels;
 use ozone_rpc::server::PeerInfo;
@@ -71,6 +71,14 @@ impl ScmSecurityService for SecurityService {
         request: Request<RevokeOmRequest>,
     ) -> Result<Response<CertificateList>, Status> {
         self.serve_revoke_om(&request).await.map(Response::new)
+    }
+
+    async fn revoke_block_tokens(
+        &self,
+        request: Request<RevokeBlockTokensRequest>,
+    ) -> Result<Response<CertificateList>, Status> {
+        self.serve_revoke_block_tokens(&request).await?;
+        Ok(Response::new(CertificateList::default()))
     }
 
     async fn create_join_token(

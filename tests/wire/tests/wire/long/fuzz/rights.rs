@@ -183,6 +183,7 @@ impl Rights {
             | Body::ListUsers(_)
             | Body::RefetchSecretKey(_)
             | Body::RemoveOm(_)
+            | Body::QueueRevocation(_)
             | Body::UpdateMirror(_)
             | Body::Receive(_)
             | Body::FinalizeLayout(_)
