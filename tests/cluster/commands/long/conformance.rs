@@ -62,6 +62,6 @@ fn only_the_documented_commands_differ_from_apache_ozone() {
     let wrong: Vec<_> = different.symmetric_difference(&listed).collect();
     assert!(
         wrong.is_empty(),
-        "{differences}\ndocs/reference/conformance.md is wrong about {wrong:?}"
+        "{differences}\ndocs/reference/apache-ozone.md is wrong about {wrong:?}"
     );
 }
