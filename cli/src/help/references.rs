@@ -8,14 +8,23 @@ use ozone_config::{KEYS, KeySpec, Kind};
 const COMMANDS: &str = "\
 # Commands
 
-This page has the help of each command, as `ozone COMMAND -h` prints it. `make docs` generates it.
-The global options of [ozone](#ozone) apply to all commands.
+This page lists every command with its purpose. For a command's options and examples, run it with `--help`, or read its manual page:
 
-The commands of Apache Ozone keep its output, so that scripts run unchanged. In a script, pass `--json` where a command has it.
+```sh
+ozone sh key put --help
+man ozone-sh-key-put      # installed by the packages
+```
+
+`--conf FILE` selects a configuration file, and `--set KEY=VALUE` overrides one [setting](settings.md). Commands that also exist in
+Apache Ozone print the same output, apart from the [listed differences](apache-ozone.md). In a script, pass `--json` if the command has it.
+
+`make docs` generates this page from the help texts.
 ";
 
 const SETTINGS: &str = "\
 # Settings
+
+This page lists every setting with its default. These commands change and show settings:
 
 ```sh
 ozone config set ozone.backup.interval=30m   # on all hosts
@@ -31,8 +40,9 @@ A process reads its settings when it starts. Each of these sources overrides the
 4. The environment variable `OZONE-SITE.XML_<name>`.
 5. `--set <name>=<value>`.
 
-A size has a unit, as in `256MB`. So has a duration, as in `30s`: a bare number counts milliseconds. Commas separate the items
-of a list, and directories. `<name>.<service>` and `<name>.<service>.<node>` override a setting that is *per node*.
+Write a size with its unit, as in `256MB`, and a duration likewise, as in `30s`. A duration without a unit is in milliseconds.
+Separate the items of a list, or several directories, with commas. A setting that is marked *per node* can be overridden for one
+OM or SCM service as `<name>.<service>`, and for one of its members as `<name>.<service>.<node>`.
 
 `make docs` generates this page from `libs/config/src/keys.rs`.
 ";
@@ -62,7 +72,7 @@ fn check(name: &str, expected: &str) {
     );
 }
 
-/// Escapes plain text for a table cell, except its code spans. An escaped slash keeps a path on a server from counting as
+/// Escapes plain text for Markdown, except its code spans. An escaped slash keeps a path on a server from counting as
 /// a path of the source tree.
 fn escape(text: &str) -> String {
     let (mut escaped, mut is_code) = (String::new(), false);
@@ -76,24 +86,38 @@ fn escape(text: &str) -> String {
     escaped
 }
 
-fn code_block(text: &str) -> String {
-    let lines = Vec::from_iter(text.trim_end().lines().map(str::trim_end));
-    format!("\n```text\n{}\n```\n", lines.join("\n"))
+fn line_of(command: &Command) -> String {
+    let mut usage = command.get_bin_name().unwrap().to_owned();
+    for argument in command.get_positionals().filter(|it| !it.is_hide_set()) {
+        usage += &format!(" {argument}");
+    }
+    let about = command.get_about().expect("a description").to_string();
+    format!("- `{usage}`: {}.\n", escape(about.trim_end_matches('.')))
 }
 
-/// The width is fixed, so that the page does not depend on a terminal.
-fn help_of(command: &Command) -> String {
-    code_block(&command.clone().term_width(100).render_help().to_string())
-}
-
-fn add_subcommands(page: &mut String, parent: &Command, level: &str) {
-    for command in parent.get_subcommands().filter(|it| !it.is_hide_set()) {
-        let name = command.get_bin_name().unwrap();
-        *page += &format!("\n{level} {name}\n{}", help_of(command));
-        if name == "ozone fs" {
-            *page += &code_block(&ozone_shell::FsArgs::help());
-        }
-        add_subcommands(page, command, "###");
+/// Adds a section that lists the subcommands of `parent`, followed by the sections of those that have subcommands themselves.
+fn add_sections(page: &mut String, parent: &Command) {
+    let name = parent.get_bin_name().unwrap_or("ozone");
+    let commands = Vec::from_iter(parent.get_subcommands().filter(|it| !it.is_hide_set()));
+    if name == "ozone fs" {
+        // Hadoop's syntax is not parsed by clap, so these commands come from the synopsis of `ozone fs -help`.
+        let help = ozone_shell::FsArgs::help();
+        let lines = Vec::from_iter(
+            help.lines()
+                .filter_map(|it| it.strip_prefix("\t[")?.strip_suffix(']')),
+        );
+        *page += &format!("\n## {name}\n\n```text\n{}\n```\n", lines.join("\n"));
+    } else if !commands.is_empty() {
+        let level = if name.split(' ').count() > 2 {
+            "###"
+        } else {
+            "##"
+        };
+        *page += &format!("\n{level} {name}\n\n");
+        page.extend(commands.iter().map(|it| line_of(it)));
+    }
+    for command in commands {
+        add_sections(page, command);
     }
 }
 
@@ -144,17 +168,11 @@ fn row(spec: &KeySpec) -> String {
 }
 
 #[test]
-fn the_reference_has_the_help_of_every_command() {
-    let top = super::command();
-    let mut page = format!("{COMMANDS}\n## ozone\n{}", help_of(&top));
-    // The options that all commands share appear only once.
-    let mut top = top
-        .mut_args(|it| it.global(false))
-        .propagate_version(false)
-        .disable_help_flag(true)
-        .disable_help_subcommand(true);
+fn the_reference_has_every_command() {
+    let mut top = super::command().disable_help_subcommand(true);
     top.build();
-    add_subcommands(&mut page, &top, "##");
+    let mut page = COMMANDS.to_owned();
+    add_sections(&mut page, &top);
     check("commands.md", &page);
 }
 
