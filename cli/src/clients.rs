@@ -30,7 +30,8 @@ pub(crate) enum ClientCommand {
         #[command(flatten)]
         service: OmService,
     },
-    /// Ends a session now. Its mount loses its locks, and keeps unsent files aside (administrators only)
+    /// Ends a session now. Its mount loses its locks and the unsent writes of open files, and saves unsent closed files
+    /// as recovered files (administrators only)
     Evict {
         #[command(flatten)]
         service: OmService,

@@ -29,7 +29,7 @@ enum Plugin {
     Controller {
         /// The Unix socket for the sidecars.
         socket: PathBuf,
-        /// The volume for new buckets. Default: that of S3.
+        /// The volume for new buckets. Default: the S3 volume.
         #[arg(long, value_name = "NAME")]
         volume: Option<String>,
     },
@@ -40,13 +40,13 @@ enum Plugin {
         /// The name of the node in Kubernetes.
         #[arg(long)]
         name: String,
-        /// Holds the records by which the next plugin resumes the mounts.
+        /// Directory for the records that let a restarted plugin resume the mounts.
         #[arg(long, value_name = "DIR")]
         state_dir: PathBuf,
-        /// The socket of `ozone descriptor-store`, which keeps the mounts between two plugins.
+        /// The socket of `ozone descriptor-store`, which keeps the mounts alive while the plugin restarts.
         #[arg(long, value_name = "SOCKET")]
         descriptor_store: PathBuf,
-        /// Registers with the kubelet in its directory plugins_registry.
+        /// The kubelet's directory plugins_registry, in which the plugin registers itself.
         #[arg(long, value_name = "DIR")]
         registry: Option<PathBuf>,
     },

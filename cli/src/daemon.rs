@@ -44,10 +44,10 @@ pub(crate) struct ScmArgs {
     /// Only prints the plan.
     #[arg(long, requires = "destructive")]
     dry_run: bool,
-    /// Sets the data and the identity of this stopped SCM aside, so that it can join its group again, then exits.
+    /// Moves the data and the identity of this stopped SCM aside, so that it can join its group again, then exits.
     #[arg(long, group = "destructive", conflicts_with_all = ["init", "bootstrap"])]
     reset: bool,
-    /// After the loss of a majority: makes this stopped SCM the only member and fences the others, then exits.
+    /// After the loss of a majority: makes this stopped SCM the only member, locks out the former members, then exits.
     #[arg(long, group = "destructive", conflicts_with_all = ["init", "bootstrap"])]
     recover: bool,
 }
@@ -65,10 +65,10 @@ pub(crate) struct OmArgs {
     /// `ozone admin fsck --accept-losses`. No effect with --bootstrap.
     #[arg(long, group = "destructive", requires = "format")]
     force: bool,
-    /// Sets the data and the identity of this stopped OM aside, so that it can join its group again, then exits.
+    /// Moves the data and the identity of this stopped OM aside, so that it can join its group again, then exits.
     #[arg(long, group = "destructive", conflicts_with_all = ["init", "bootstrap"])]
     reset: bool,
-    /// After the loss of a majority: makes this stopped OM the only member and fences the others, then exits.
+    /// After the loss of a majority: makes this stopped OM the only member, locks out the former members, then exits.
     #[arg(long, group = "destructive", conflicts_with_all = ["init", "bootstrap"])]
     recover: bool,
     /// Only prints the plan.

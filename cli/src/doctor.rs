@@ -49,7 +49,7 @@ pub(crate) struct DoctorArgs {
 enum MuteCommand {
     /// Hides the notices of a rule from the doctor, the console and the alerts. Warnings and critical findings stay.
     Mute {
-        /// The name in brackets after a finding.
+        /// The name of the rule, which the doctor prints in brackets after a finding.
         rule: String,
     },
     /// Shows the notices of a rule again.

@@ -27,10 +27,10 @@ const DEADLINE: Duration = Duration::from_secs(60);
 pub(crate) struct ForwarderArgs {
     /// The URL of the S3 gateway, such as https://s3.example.org.
     gateway: String,
-    /// An address of loopback, or a link-local one such as 169.254.170.23:80.
+    /// The address to listen on: a loopback address, or a link-local one such as 169.254.170.23:80.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:9911")]
     listen: SocketAddr,
-    /// A PEM file with the authority of the gateway's certificate. Default: those of the system.
+    /// A PEM file with the CA that signed the gateway's certificate. Default: the system's CAs.
     #[arg(long, value_name = "FILE")]
     authority: Option<PathBuf>,
 }

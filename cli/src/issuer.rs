@@ -20,11 +20,12 @@ use crate::output;
 
 #[derive(Subcommand)]
 pub(crate) enum IssuerCommand {
-    /// Trusts an issuer. A repetition replaces all its settings, and keeps its rules.
+    /// Trusts an OpenID Connect issuer. Running it again replaces all the issuer's settings, and keeps its rules.
     Add(Box<AddArgs>),
-    /// Gives a user, a group or a role to the tokens that have certain claims.
+    /// Adds a rule that maps tokens with certain claims to a user, a group or a role.
     Map(MapArgs),
-    /// Removes a rule. Its group, and the keys that no other rule has admitted, end at once.
+    /// Removes a rule. The group memberships that it granted end at once, and so do the access keys that no other rule
+    /// allows.
     Unmap {
         /// Name of the issuer.
         issuer: String,
@@ -37,7 +38,8 @@ pub(crate) enum IssuerCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Removes an issuer and its rules, and ends the keys that its tokens have obtained. Its users stay.
+    /// Removes an issuer and its rules, and revokes the access keys that were obtained with its tokens. Its users are
+    /// not removed.
     Remove {
         /// Name of the issuer.
         issuer: String,
@@ -50,10 +52,11 @@ pub(crate) struct AddArgs {
     name: String,
     /// The issuer's URL, exactly as in the claim `iss`.
     url: String,
-    /// Accepts the tokens of programs that have this audience. Repeatable.
+    /// Accepts tokens with this audience from programs. May be repeated.
     #[arg(long)]
     audience: Vec<String>,
-    /// Names users VALUE@NAME by this claim, such as preferred_username. They need a rule for a group.
+    /// Names each user VALUE@NAME after the value of this claim, such as preferred_username. Such a user can sign in
+    /// only if a rule maps the token to a group.
     #[arg(long, value_name = "CLAIM")]
     user_claim: Option<String>,
     /// The console's client id at the issuer.
@@ -62,19 +65,20 @@ pub(crate) struct AddArgs {
     /// A file with the console's client secret. A public client has none.
     #[arg(long, value_name = "FILE", requires = "client_id")]
     client_secret_file: Option<PathBuf>,
-    /// A scope that the console requests beside openid, profile and email. Repeatable.
+    /// A scope that the console requests in addition to openid, profile and email. May be repeated.
     #[arg(long, requires = "client_id")]
     scope: Vec<String>,
-    /// A PEM file with the authority of the issuer's certificate. Default: those of the system.
+    /// A PEM file with the CA that signed the issuer's certificate. Default: the system's CAs.
     #[arg(long, value_name = "FILE")]
     authority: Option<PathBuf>,
-    /// A file on the host of each OM, with a token for the discovery, as Kubernetes demands.
+    /// A file on each OM's host with a bearer token for reading the issuer's discovery document, which Kubernetes
+    /// requires.
     #[arg(long, value_name = "FILE")]
     token_file: Option<String>,
     /// A file with the issuer's JSON Web Key Set, if the OMs cannot reach the issuer.
     #[arg(long, value_name = "FILE")]
     keys: Option<PathBuf>,
-    /// The longest life of a key or a console session.
+    /// The maximum lifetime of an access key or a console session.
     #[arg(long, value_name = "DURATION", default_value = "12h", value_parser = parse_duration_with_unit)]
     max_lifetime: Duration,
 }

@@ -91,7 +91,7 @@ struct Args {
 enum Command {
     /// Runs a complete cluster in one process, and optionally mounts it.
     Up(up::UpArgs),
-    /// Makes this the first host of a secure cluster, and prints the commands for the others.
+    /// Sets up this host as the first of a secure cluster, and prints the commands for the other hosts.
     Init(host::InitArgs),
     /// Adds this host to a cluster.
     Join(host::JoinArgs),
@@ -103,25 +103,25 @@ enum Command {
     /// Adds and replaces the data disks of this host.
     #[command(subcommand)]
     Disk(host::disk::DiskCommand),
-    /// Adds, lists, disables and removes users, and explains their rights.
+    /// Adds, lists, disables and removes users, and explains their permissions.
     #[command(subcommand)]
     User(people::user::UserCommand),
     /// Adds groups, and changes their members.
     #[command(subcommand)]
     Group(people::group::GroupCommand),
-    /// Adds the roles that programs get by signing in.
+    /// Manages roles, the identities that programs assume by signing in.
     #[command(subcommand)]
     Role(people::role::RoleCommand),
     /// Stores named policies, and attaches them to users, groups and roles.
     #[command(subcommand)]
     Policy(people::policy::PolicyCommand),
-    /// Trusts issuers of OpenID Connect, and maps their claims to users, groups and roles.
+    /// Manages the trusted OpenID Connect issuers, and maps their claims to users, groups and roles.
     #[command(subcommand)]
     Issuer(issuer::IssuerCommand),
     /// Defines the addresses to which buckets can send their events.
     #[command(subcommand)]
     Webhook(webhook::WebhookCommand),
-    /// Lets the S3 clients on this host exchange their tokens for keys by plain HTTP.
+    /// Lets the S3 clients on this host exchange their tokens for access keys over plain HTTP.
     Forwarder(forwarder::ForwarderArgs),
     /// Mounts a cluster as a POSIX filesystem.
     Mount(mount::MountArgs),
@@ -137,12 +137,13 @@ enum Command {
         /// The mount point.
         path: PathBuf,
     },
-    /// Holds the connections of mounts while their processes are replaced. See `ozone mount --descriptor-store`.
+    /// Keeps the FUSE connections of mounts open while their processes are replaced. See `ozone mount
+    /// --descriptor-store`.
     DescriptorStore {
         /// Path of the Unix socket on which it listens.
         socket: PathBuf,
     },
-    /// Runs the CSI driver, which gives buckets to Kubernetes as volumes.
+    /// Runs the CSI driver, which provides buckets to Kubernetes as volumes.
     Csi(csi::CsiArgs),
     /// Writes man pages and shell completions.
     #[command(hide = true)]
@@ -162,13 +163,13 @@ enum Command {
     Httpfs,
     /// Runs Recon, which serves the console and a REST API.
     Recon,
-    /// Shows the health, the services and the space of a cluster on one screen. Has the exit codes of `doctor`.
+    /// Shows the health, the services and the space of a cluster on one screen. Its exit codes are those of `doctor`.
     Status(status::StatusArgs),
-    /// Names the problems of a cluster, each with its cause, its effect and the next command.
+    /// Checks a cluster, and reports each problem with its cause, its effect and the command to run next.
     Doctor(doctor::DoctorArgs),
     /// Shows the throughput, latency, clients and tasks of a cluster.
     Top(top::TopArgs),
-    /// Shows the calls, processes and files on which a mount spends its time. An ordinary user sees her own.
+    /// Shows the calls, processes and files on which a mount spends its time. Ordinary users see only their own calls.
     Profile(profile::ProfileArgs),
     /// Lists the sessions of mounts, with their locks and waiters, or evicts one.
     #[command(subcommand)]
@@ -185,9 +186,9 @@ enum Command {
     Fs(FsArgs),
     /// Shows or follows the changes of a path, with their users.
     History(ozone_shell::HistoryArgs),
-    /// Manages the keys of S3 users, and bucket policies.
+    /// Manages S3 access keys and bucket policies.
     S3(S3Args),
-    /// Brings back a deleted or replaced file, or a deleted tree. Lists or purges them.
+    /// Restores, lists or purges deleted and replaced files, and deleted directory trees.
     Undelete(ozone_shell::UndeleteArgs),
     /// Keeps a copy of a bucket in another cluster or in an S3 store.
     Mirror(mirror::MirrorArgs),

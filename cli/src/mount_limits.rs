@@ -10,10 +10,10 @@ pub(crate) struct LimitArgs {
     /// The only volume, bucket or directory that the host may mount.
     #[arg(long, default_value = "/", value_name = "PATH")]
     subtree: String,
-    /// Lets the host change nothing.
+    /// Allows the host only to read.
     #[arg(long)]
     read_only: bool,
-    /// Gives root and all other administrators on the host the rights of the user `nobody`.
+    /// Gives root and all other administrators on the host the permissions of the user `nobody`.
     #[arg(long)]
     squash_root: bool,
 }

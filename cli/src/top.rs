@@ -21,13 +21,13 @@ const SOURCE_ROWS: usize = 5;
 /// Arguments of `ozone top`.
 #[derive(Args)]
 pub(crate) struct TopArgs {
-    /// Ends after this many frames. Default: runs until Ctrl-C.
+    /// Exits after this many screen updates. Default: runs until Ctrl-C.
     #[arg(short = 'n', long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     iterations: Option<u64>,
-    /// Time between frames, at least 1s.
+    /// Time between screen updates, at least 1s.
     #[arg(short = 'd', long, value_name = "TIME", default_value = "2s", value_parser = parse_duration_with_unit)]
     delay: Duration,
-    /// Prints each frame as one line of JSON, with all rows.
+    /// Prints each update as one line of JSON, with all rows.
     #[arg(long)]
     json: bool,
 }

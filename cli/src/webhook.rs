@@ -16,9 +16,9 @@ use crate::output;
 
 #[derive(Subcommand)]
 pub(crate) enum WebhookCommand {
-    /// Adds a webhook. A repetition replaces all its settings, and keeps the events that wait for it.
+    /// Adds a webhook. Running it again replaces all its settings, and keeps the events that are not delivered yet.
     Add(AddArgs),
-    /// Lists the webhooks, with the lag, the last error and the gaps of their buckets.
+    /// Lists the webhooks, with the delivery lag, the last error and the gaps in the events of each bucket.
     List {
         /// Prints JSON.
         #[arg(long)]
@@ -37,13 +37,13 @@ pub(crate) struct AddArgs {
     name: String,
     /// The URL to which the leading OM posts each event.
     url: String,
-    /// A file with a token, which each request then has as `Authorization: Bearer TOKEN`.
+    /// A file with a token, which each request sends as `Authorization: Bearer TOKEN`.
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// A PEM file with the authority of the receiver's certificate. Default: those of the system.
+    /// A PEM file with the CA that signed the receiver's certificate. Default: the system's CAs.
     #[arg(long, value_name = "FILE")]
     authority: Option<PathBuf>,
-    /// A user that may send the events of its buckets there. Repeatable. Default: all users.
+    /// A user whose buckets may send events to this webhook. May be repeated. Default: all users.
     #[arg(long, value_name = "NAME")]
     user: Vec<String>,
 }

@@ -27,15 +27,16 @@ const GAP: &str = "ozone: the history has a gap: the journal has lost entries af
 /// The arguments of `ozone history`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct HistoryArgs {
-    /// /VOLUME/BUCKET, a file or directory in it, or a path in a mount. It need not exist any more
+    /// /VOLUME/BUCKET, a file or directory in it, or a path in a mount. The path may have been deleted
     path: String,
-    /// Only changes since then: a duration such as 2h, a local date or time such as 2035-01-31T08:00, or one with a zone
+    /// Show only the changes since this time: a duration such as 2h, or a date or time such as 2035-01-31T08:00, which
+    /// is local unless it has a time zone
     #[arg(long, value_name = "TIME", value_parser = parse_since)]
     since: Option<Since>,
     /// Print one JSON object per line, each with its cursor
     #[arg(long)]
     json: bool,
-    /// Go on to print new changes as they happen
+    /// Keep running, and print new changes as they happen
     #[arg(long, short)]
     follow: bool,
     /// Continue after the line of `--json` that has this cursor

@@ -37,7 +37,7 @@ enum Server {
 enum OmRepair {
     /// Recounts the usage of buckets and directories while they are in use (administrators only)
     Quota {
-        /// Default: starts the recount and waits for its end
+        /// Without this argument, the command starts the recount and waits until it has finished
         step: Option<Step>,
         /// Buckets as /VOLUME/BUCKET, separated by commas. Default: all
         #[arg(long, value_delimiter = ',')]

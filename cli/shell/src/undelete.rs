@@ -28,19 +28,20 @@ use crate::shell::Shell;
 pub struct UndeleteArgs {
     /// A deleted file or directory, or a directory or bucket with deleted files: /VOLUME/BUCKET/KEY, or a path in a mount
     path: String,
-    /// Only list the kept files at or below the path
+    /// Only list the recoverable files at or below the path
     #[arg(long, short, conflicts_with_all = ["purge", "to"])]
     list: bool,
-    /// Remove all that is kept at or below the path for good
+    /// Permanently remove all recoverable files at or below the path
     #[arg(long, conflicts_with = "to")]
     purge: bool,
     /// Restore under this path of the same bucket instead
     #[arg(long, value_name = "PATH")]
     to: Option<String>,
-    /// Take all that was deleted since then, and not only the latest deletion: a duration such as 2h, or a date or time
+    /// Select everything that was deleted since this time, instead of only the latest deletion: a duration such as 2h,
+    /// or a date or time
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     since: Option<Timestamp>,
-    /// Take this entry of the path, as --list shows it, instead of the newest
+    /// Select the entry with this id, as --list shows it, instead of the newest one
     #[arg(long)]
     id: Option<u64>,
     /// Print JSON

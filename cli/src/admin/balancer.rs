@@ -17,7 +17,7 @@ const MINUTE_MS: u64 = 60_000;
 
 #[derive(Subcommand)]
 pub(super) enum ReplicationCommand {
-    /// Prints whether containers are repaired.
+    /// Prints whether the repair of containers is running.
     Status,
     /// Resumes repairs.
     Start,
@@ -62,9 +62,9 @@ pub(super) enum Command {
     Start(StartArgs),
     /// Stops the current run.
     Stop,
-    /// Stops the current run, and lets none start by itself until `resume`.
+    /// Stops the current run, and prevents automatic runs until `resume`.
     Pause,
-    /// Lets data spread by itself again.
+    /// Allows the balancer to start automatically again.
     Resume,
     /// Prints whether the balancer runs.
     Status {
@@ -85,13 +85,13 @@ pub(super) struct StartArgs {
     /// Percentage of the datanodes that take part in an iteration; at least two do.
     #[arg(short = 'd', long, default_value_t = 20, value_name = "PERCENT")]
     max_datanodes_percentage_to_involve_per_iteration: u32,
-    /// Limit of an iteration, in GB or with a unit.
+    /// Maximum amount of data that an iteration moves, in GB or with a unit.
     #[arg(short = 's', long, default_value = "500", value_parser = parse_gigabytes, value_name = "SIZE")]
     max_size_to_move_per_iteration_in_gb: u64,
-    /// Limit for each target in an iteration.
+    /// Maximum amount of data that one datanode receives in an iteration.
     #[arg(short = 'e', long, default_value = "26", value_parser = parse_gigabytes, value_name = "SIZE")]
     max_size_entering_target_in_gb: u64,
-    /// Limit for each source in an iteration.
+    /// Maximum amount of data that one datanode sends in an iteration.
     #[arg(short = 'l', long, default_value = "26", value_parser = parse_gigabytes, value_name = "SIZE")]
     max_size_leaving_source_in_gb: u64,
     /// Pause between iterations.

@@ -26,7 +26,7 @@ pub(crate) struct CompactArgs {
     /// /, a volume, a bucket, a directory or a file
     #[arg(required_unless_present = "status", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     path: Option<String>,
-    /// Only print the garbage of the cluster, in bytes of one replica
+    /// Only print how much garbage the cluster has, in bytes of one replica
     #[arg(long, conflicts_with = "path")]
     status: bool,
     /// Print JSON

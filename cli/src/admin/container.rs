@@ -83,9 +83,10 @@ pub(super) enum Command {
         /// Container id.
         id: i64,
     },
-    /// Gives up a container that has lost all replicas, or too many units. This is final: if a disk returns, copy the files that are readable again.
+    /// Declares a container lost after all its replicas, or too many of its shards, are gone. This is final: if a disk
+    /// returns, copy the files that become readable again.
     ///
-    /// If replicas remain and all lack the last commits, gives up only these commits.
+    /// If replicas remain but all lack the last writes, only those writes are declared lost.
     Abandon {
         /// Container id.
         id: i64,
@@ -95,7 +96,7 @@ pub(super) enum Command {
     },
     /// Creates an empty container. SCM does that by itself when it needs one.
     Create {
-        /// The service that it is for.
+        /// The service that owns the container.
         #[arg(short, long, default_value = "OZONE")]
         owner: String,
         #[command(flatten)]

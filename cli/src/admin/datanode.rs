@@ -28,9 +28,9 @@ pub(super) enum Command {
     List(ListArgs),
     /// Shows the disk space of datanodes.
     Usageinfo(usage::UsageArgs),
-    /// Copies the containers of datanodes to others, so that they can be removed for good.
+    /// Copies the containers of datanodes to other datanodes, so that they can be removed permanently.
     Decommission(drain::DrainArgs),
-    /// Prepares datanodes to be down for a while, without the replacement of their replicas.
+    /// Prepares datanodes to be down temporarily, without SCM replacing their replicas.
     Maintenance {
         #[command(flatten)]
         drain: drain::DrainArgs,
@@ -46,7 +46,7 @@ pub(super) enum Command {
         #[arg(required = true)]
         hosts: Vec<String>,
     },
-    /// Shows the work that is left before datanodes can be switched off.
+    /// Shows the work that remains before datanodes can be switched off.
     #[command(subcommand)]
     Status(StatusCommand),
 }

@@ -17,10 +17,10 @@ pub(super) struct DrainArgs {
     /// UUIDs, or hosts with an optional port; - reads them from standard input.
     #[arg(required = true)]
     hosts: Vec<String>,
-    /// Starts even if too few datanodes remain for the copies.
+    /// Starts even if too few datanodes would remain to hold all replicas.
     #[arg(long)]
     force: bool,
-    /// Only prints the work that it would cause.
+    /// Only prints the work that the command would cause.
     #[arg(long)]
     dry_run: bool,
 }

@@ -15,20 +15,20 @@ use crate::admin::table::format_table;
 /// The subcommands of `ozone admin encryption`.
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum EncryptionCommand {
-    /// Creates a key for --bucketkey and SSE-KMS, unless it exists
+    /// Creates an encryption key for --bucketkey and SSE-KMS, unless it exists
     Create {
         /// Name of the key
         name: String,
         #[command(flatten)]
         service: OmService,
     },
-    /// Lets a user choose a key for buckets and objects
+    /// Allows a user to choose an encryption key for buckets and objects
     Grant(KeyUser),
-    /// Ends that right. Buckets and objects keep the key
+    /// Revokes a user's permission to choose an encryption key. Existing buckets and objects keep the key
     Revoke(KeyUser),
     /// Lists the keys, their master keys and their users
     List(OmService),
-    /// Wraps all keys with the newest master key. No data is rewritten
+    /// Encrypts all named keys again with the newest master key. No file data is rewritten
     Rotate(OmService),
 }
 

@@ -52,10 +52,11 @@ enum AdminCommand {
     /// Takes, lists, verifies and restores backups of the metadata.
     #[command(subcommand)]
     Backup(backup::Command),
-    /// Issues, lists and revokes certificates, and rotates the root. Issuing needs the host of a running SCM.
+    /// Issues, lists and revokes certificates, and rotates the root CA. Run it on the host of a running SCM to issue a
+    /// certificate.
     #[command(subcommand)]
     Cert(cert::Command),
-    /// Frees the garbage in the blocks of a path now, and defragments its files.
+    /// Frees the space of overwritten and deleted data below a path now, and defragments its files.
     Compact(compact::CompactArgs),
     /// Lists, inspects, creates and closes containers.
     Container(OnScm<container::Command>),

@@ -14,7 +14,7 @@ use super::view::{ReplicationArgs, pipeline_json, pipeline_line, pipeline_state}
 pub(super) enum Command {
     /// Lists pipelines.
     List(Filter),
-    /// Creates a pipeline, if the limits allow one that SCM has not created by itself.
+    /// Creates a pipeline, if the limits allow another one. SCM normally creates pipelines automatically.
     Create(ReplicationArgs),
     /// Closes pipelines and their containers. SCM replaces them.
     Close {

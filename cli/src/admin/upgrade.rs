@@ -20,7 +20,8 @@ pub(super) enum Command {
         /// Only checks the servers, and prints what would happen.
         #[arg(long)]
         dry_run: bool,
-        /// Goes on although the managers differ in accounts, groups or administrators. The answer of most of them then counts.
+        /// Continues even if the managers disagree about accounts, groups or administrators. The majority's answer then
+        /// applies.
         #[arg(long)]
         accept_differences: bool,
     },

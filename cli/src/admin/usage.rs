@@ -20,7 +20,7 @@ pub(super) struct UsageArgs {
     /// Shows the least utilized datanodes.
     #[arg(short, long)]
     least_used: bool,
-    /// Number of datanodes, unless some are named.
+    /// Number of datanodes to show, unless specific ones are named.
     #[arg(short, long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     count: u32,
 }

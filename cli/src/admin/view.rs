@@ -14,7 +14,7 @@ pub(super) struct ReplicationArgs {
     /// Replication type.
     #[arg(short = 't', long = "type", alias = "replication-type", ignore_case = true, value_parser = ["RATIS", "EC"])]
     kind: Option<String>,
-    /// Number of replicas, or a scheme such as rs-3-2-1024k.
+    /// Number of replicas, or an erasure code such as rs-3-2-1024k.
     #[arg(short, long, short_alias = 'f', aliases = ["factor", "filter-by-factor", "replication-factor"], ignore_case = true, value_parser = redundancy_parser())]
     replication: Option<Redundancy>,
 }

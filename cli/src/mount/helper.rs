@@ -84,7 +84,7 @@ pub(crate) struct HelperArgs {
     _type: Option<String>,
     /// Options of `ozone mount`, plus conf=FILE (configuration file) and log=FILE (log of the running mount). Without
     /// log=FILE, the log goes to the journal under systemd and is discarded otherwise. remount changes ro, noexec,
-    /// nosuid and nodev of a running mount, and replaces its server by the installed release.
+    /// nosuid and nodev of a running mount, and restarts its FUSE daemon with the installed release.
     #[arg(short = 'o', value_name = "OPTIONS")]
     options: Vec<String>,
 }

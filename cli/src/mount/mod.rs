@@ -48,8 +48,8 @@ pub(crate) struct MountArgs {
     /// Comma-separated mount options, as listed below. May be repeated.
     #[arg(short = 'o', value_name = "OPTIONS")]
     options: Vec<String>,
-    /// Socket of an `ozone descriptor-store`, which keeps the mount alive without this command. A stop signal then
-    /// leaves the mount in place, and the next start continues it.
+    /// Socket of an `ozone descriptor-store`, which keeps the mount alive while this command is not running. A stop
+    /// signal then leaves the mount in place, and the next start resumes it.
     #[arg(long, value_name = "SOCKET")]
     descriptor_store: Option<PathBuf>,
 }

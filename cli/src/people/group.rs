@@ -14,32 +14,32 @@ use crate::output;
 
 #[derive(Subcommand)]
 pub(crate) enum GroupCommand {
-    /// Adds a group, with members and a shared bucket. A repetition adds the missing parts.
+    /// Adds a group, optionally with members and a shared bucket. Running it again adds whatever is missing.
     Add {
         /// Name of the group.
         name: String,
-        /// Users or roles that join it.
+        /// The users or roles that become members.
         users: Vec<String>,
-        /// Takes a group of the managers' user database, which goes on deciding about its members.
+        /// Uses an existing group from the user database of the manager hosts, which continues to define its members.
         #[arg(long, conflicts_with = "users")]
         of_hosts: bool,
         /// Lets the members read and write this bucket of the S3 volume, and creates it if needed.
         #[arg(long)]
         bucket: Option<String>,
     },
-    /// Puts users or roles in a group.
+    /// Adds users or roles to a group.
     Join {
         /// Name of the group.
         name: String,
-        /// Their names.
+        /// Names of the users or roles.
         #[arg(required = true)]
         users: Vec<String>,
     },
-    /// Takes users or roles out of a group.
+    /// Removes users or roles from a group.
     Leave {
         /// Name of the group.
         name: String,
-        /// Their names.
+        /// Names of the users or roles.
         #[arg(required = true)]
         users: Vec<String>,
     },

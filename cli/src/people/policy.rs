@@ -41,7 +41,8 @@ pub(crate) enum PolicyCommand {
         name: String,
         /// A JSON file.
         file: PathBuf,
-        /// The volume of the buckets that it names. Default: that of the old policy, or the S3 volume.
+        /// The volume of the buckets that the policy names. Default: the volume of the policy that it replaces, or the
+        /// S3 volume.
         #[arg(long)]
         volume: Option<String>,
     },
@@ -50,17 +51,17 @@ pub(crate) enum PolicyCommand {
         /// Name of the policy.
         name: String,
     },
-    /// Lists the policies with their holders.
+    /// Lists the policies, with the users, groups and roles to which they are attached.
     List {
         /// Prints JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Gives a policy to a user, a group or a role.
+    /// Attaches a policy to a user, a group or a role.
     Attach(Attachment),
-    /// Takes a policy away.
+    /// Detaches a policy from a user, a group or a role.
     Detach(Attachment),
-    /// Removes a policy without holders.
+    /// Removes a policy that is not attached to anyone.
     Remove {
         /// Name of the policy.
         name: String,

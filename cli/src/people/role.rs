@@ -16,7 +16,7 @@ use crate::output;
 
 #[derive(Subcommand)]
 pub(crate) enum RoleCommand {
-    /// Adds a role: an identity for programs, which has only the keys that an issuer gives it.
+    /// Adds a role, which is an identity for programs. It gets access keys only by signing in with an issuer's token.
     Add {
         /// Name of the role.
         name: String,
@@ -30,17 +30,17 @@ pub(crate) enum RoleCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Ends the keys of a role, and refuses new ones.
+    /// Revokes the access keys of a role, and refuses new ones.
     Disable {
         /// Name of the role.
         name: String,
     },
-    /// Lets a disabled or removed role get new keys.
+    /// Lets a disabled or removed role get new access keys.
     Enable {
         /// Name of the role.
         name: String,
     },
-    /// Disables a role, and takes away its groups and policies. Its data stays.
+    /// Disables a role, removes it from its groups, and detaches its policies. Its data is not deleted.
     Remove {
         /// Name of the role.
         name: String,

@@ -35,29 +35,32 @@ const DEADLINE: Duration = Duration::from_secs(30);
 
 #[derive(Subcommand)]
 pub(crate) enum UserCommand {
-    /// Gives a user a private bucket, keys for S3 and the console, and a certificate. A repetition adds the missing parts.
+    /// Gives a user a private bucket, access keys for S3 and the console, and a certificate. Running it again adds
+    /// whatever is missing.
     Add(AddArgs),
-    /// Lists the users that have keys or certificates, or were added or disabled.
+    /// Lists the users that have access keys or certificates, or were added or disabled.
     List(ListArgs),
-    /// Refuses a user on all interfaces. Its data, keys and certificates stay.
+    /// Blocks a user on all interfaces. The user's data, access keys and certificates are not deleted.
     Disable(Leaver),
-    /// Admits a disabled user again, with the same keys and certificates.
+    /// Enables a disabled user again, with the same access keys and certificates.
     Enable(Named),
-    /// Disables a user, deletes its keys, and takes away its groups and policies. Its data stays.
+    /// Disables a user, and removes the user's access keys, group memberships and policies. The user's data is not
+    /// deleted.
     Remove(Leaver),
-    /// Tells why a user or a role may or may not do something.
+    /// Explains why a user or a role is allowed or denied an action.
     Explain(ExplainArgs),
-    /// Reads accounts and administrators from the managers now, and lists where they differ.
+    /// Reads the accounts and administrators from the manager hosts now, and lists where the hosts disagree.
     Sync(SyncArgs),
     /// Shows or changes the quota for all buckets that a user owns.
     Quota(QuotaArgs),
-    /// Adds the users, groups, keys and policies that MinIO has exported. Names those that it refuses.
+    /// Imports the users, groups, access keys and policies that MinIO has exported, and lists those that cannot be
+    /// imported.
     Import(super::import::ImportArgs),
 }
 
 #[derive(Args)]
 pub(crate) struct Named {
-    /// User name. For mounts, it must be that of the user's account.
+    /// User name. To apply on mounts, it must be the name of the user's Unix account.
     name: String,
     /// Prints JSON.
     #[arg(long)]
@@ -68,7 +71,8 @@ pub(crate) struct Named {
 pub(crate) struct Leaver {
     #[command(flatten)]
     user: Named,
-    /// Also deletes the keys that the user has made for other users. Without this, they are listed.
+    /// Also deletes the access keys that the user has created for other users. Without this option, they are only
+    /// listed.
     #[arg(long)]
     revoke_made_keys: bool,
 }
@@ -77,19 +81,19 @@ pub(crate) struct Leaver {
 pub(crate) struct ExplainArgs {
     #[command(flatten)]
     user: Named,
-    /// s3://BUCKET/KEY or /VOLUME/BUCKET/KEY. The key may be missing, or a prefix.
+    /// s3://BUCKET/KEY or /VOLUME/BUCKET/KEY. KEY may be omitted, or be a prefix.
     path: String,
     /// An action such as s3:GetObject. Default: the usual ones for the path.
     #[arg(long = "action", value_name = "ACTION")]
     actions: Vec<String>,
-    /// Also applies the policy of this key of the user.
+    /// Also applies the policy of this access key of the user.
     #[arg(long, value_name = "ACCESS_ID")]
     key: Option<String>,
 }
 
 #[derive(Args)]
 pub(crate) struct SyncArgs {
-    /// Default: all users of `ozone user list`.
+    /// The users to compare. Default: all users of `ozone user list`.
     names: Vec<String>,
     /// Prints JSON.
     #[arg(long)]
@@ -103,13 +107,13 @@ pub(crate) struct AddArgs {
     /// The user's bucket in the S3 volume. Default: the user name.
     #[arg(long)]
     bucket: Option<String>,
-    /// Maximum size of all copies in the user's buckets, such as 100GB.
+    /// Maximum space of the user's buckets, counting all replicas, such as 100GB.
     #[arg(long, value_name = "SIZE", value_parser = space_limit)]
     quota: Option<i64>,
     /// Output file for the certificate and its private key. Default: NAME.pem.
     #[arg(long, value_name = "FILE")]
     certificate: Option<PathBuf>,
-    /// Issues no certificate, as for a user of Kerberos.
+    /// Issues no certificate, for example because the user signs in with Kerberos.
     #[arg(long, conflicts_with = "certificate")]
     no_certificate: bool,
 }
@@ -131,7 +135,7 @@ pub(crate) struct ListArgs {
 pub(crate) struct QuotaArgs {
     #[command(flatten)]
     user: Named,
-    /// Maximum size of all copies, such as 100GB, or `none`.
+    /// Maximum space, counting all replicas, such as 100GB, or `none`.
     #[arg(long, visible_alias = "space-quota", value_name = "SIZE", value_parser = space_limit)]
     space: Option<i64>,
     /// Maximum number of files and directories, or `none`.

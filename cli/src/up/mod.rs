@@ -63,7 +63,8 @@ pub(crate) struct UpArgs {
     /// Only prints the plan of --shrink.
     #[arg(long, requires = "shrink")]
     dry_run: bool,
-    /// Default replication: ONE, THREE or a scheme such as rs-3-2-1024k. If omitted, THREE with at least three datanodes, otherwise ONE.
+    /// Default replication: ONE, THREE or an erasure code such as rs-3-2-1024k. If omitted, THREE with at least three
+    /// datanodes, otherwise ONE.
     #[arg(long, value_parser = ozone_shell::redundancy_parser())]
     replication: Option<Redundancy>,
     /// Picks free ports instead of the default ones. An existing cluster keeps its ports unless they are in use.

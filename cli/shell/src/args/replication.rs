@@ -68,7 +68,7 @@ pub(crate) struct ReplicationOptions {
         value_parser = KindParser
     )]
     kind: Option<Kind>,
-    /// ONE or THREE replicas, or a scheme: rs-3-2-1024k, rs-6-3-1024k or rs-10-4-1024k
+    /// Number of replicas (ONE or THREE), or an erasure code: rs-3-2-1024k, rs-6-3-1024k or rs-10-4-1024k
     #[arg(short, long, value_name = "REPLICATION")]
     replication: Option<String>,
 }

@@ -26,7 +26,7 @@ pub(super) struct Ockg {
     /// Size of the random text that is repeated to fill each key
     #[arg(long, default_value_t = TEXT_LENGTH, value_parser = buffer_size)]
     buffer: usize,
-    /// ONE or THREE replicas, or a scheme: rs-3-2-1024k, rs-6-3-1024k or rs-10-4-1024k
+    /// Number of replicas (ONE or THREE), or an erasure code: rs-3-2-1024k, rs-6-3-1024k or rs-10-4-1024k
     #[arg(short, long, visible_short_alias = 'F', visible_alias = "factor")]
     replication: Option<String>,
 }

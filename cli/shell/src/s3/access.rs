@@ -20,33 +20,34 @@ use crate::s3::{OutputFormat, User, controls};
 
 #[derive(Debug, Clone, clap::Subcommand)]
 pub(crate) enum AccessCommand {
-    /// Create a further key for a user; its secret is shown only once
+    /// Create an additional access key for a user; its secret is shown only once
     #[command(name = "createkey", visible_alias = "create-key")]
     CreateKey {
         #[command(flatten)]
         user: User,
-        /// Let the key expire. For up to 12h and without --name or --id, it has a session token and is not listed
+        /// Make the access key expire after this time. A key for up to 12h without --name or --id has a session token,
+        /// and is not listed
         #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_unit)]
         valid: Option<Duration>,
-        /// Narrow the key's rights by the session policy in this JSON file
+        /// Restrict the access key's permissions with the session policy in this JSON file
         #[arg(long, value_name = "FILE")]
         policy: Option<PathBuf>,
-        /// Name the purpose of the key
+        /// A name that describes the purpose of the access key
         #[arg(long)]
         name: Option<String>,
-        /// Choose the access id; only for administrators
+        /// Use this access key id instead of a generated one (administrators only)
         #[arg(long, conflicts_with = "console")]
         id: Option<String>,
         /// Take the secret from this file instead of generating it
         #[arg(long, value_name = "FILE")]
         secret_file: Option<PathBuf>,
-        /// Make a key for the console instead of S3; gateways cannot read it
+        /// Create a key for signing in to the console instead of S3; gateways cannot read its secret
         #[arg(long, conflicts_with_all = ["valid", "policy"])]
         console: bool,
         #[command(flatten)]
         output: OutputFormat,
     },
-    /// List the keys of a user with their scopes and last uses, except those with a session token
+    /// List a user's access keys with their scope and last use, except keys that have a session token
     #[command(name = "listkeys", visible_alias = "list-keys")]
     ListKeys {
         #[command(flatten)]
@@ -54,7 +55,7 @@ pub(crate) enum AccessCommand {
         #[command(flatten)]
         format: Format,
     },
-    /// Delete a key, and the temporary keys that it has obtained
+    /// Delete an access key, and the temporary keys that were obtained with it
     #[command(name = "deletekey", visible_alias = "delete-key")]
     DeleteKey {
         #[command(flatten)]
@@ -68,7 +69,7 @@ pub(crate) enum AccessCommand {
         bucket: Bucket,
         /// A canned ACL: private, public-read, public-read-write or authenticated-read
         acl: String,
-        /// Change this key instead of the bucket
+        /// Change the ACL of this object instead of the bucket
         #[arg(long)]
         key: Option<String>,
     },

@@ -34,7 +34,7 @@ pub struct S3Args {
 
 #[derive(Debug, Clone, Subcommand)]
 enum Command {
-    /// Create a secret for a user without one; it is shown only once
+    /// Create an S3 secret for a user who has none; it is shown only once
     #[command(name = "getsecret", visible_alias = "get-secret")]
     Get {
         #[command(flatten)]

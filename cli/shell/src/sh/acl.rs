@@ -21,16 +21,16 @@ pub(crate) enum AclCommand {
         /// Print JSON (the default)
         #[arg(long, overrides_with = "no_json")]
         json: bool,
-        /// Print the entries as --acls takes them
+        /// Print the entries in the format that --acls accepts
         #[arg(long)]
         no_json: bool,
         /// For a bucket link: show the ACL of its source
         #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = false)]
         source: bool,
     },
-    /// Add rights to the ACL
+    /// Add permissions to the ACL
     Addacl(Change),
-    /// Remove rights from the ACL
+    /// Remove permissions from the ACL
     Removeacl(Change),
     /// Replace the ACL
     Setacl(Change),
@@ -51,7 +51,8 @@ pub(crate) struct Change {
     #[command(flatten)]
     object: Object,
     /// TYPE:NAME:RIGHTS[SCOPE], separated by commas, such as user:bilbo:rw,group:staff:rl[DEFAULT]. Types: user, group,
-    /// world, anonymous, ip. Rights: r read, w write, c create, l list, d delete, x read the ACL, y write it, a all, n none
+    /// world, anonymous, ip. Permissions: r read, w write, c create, l list, d delete, x read the ACL, y write the ACL,
+    /// a all, n none
     #[arg(
         short,
         long,

@@ -58,15 +58,16 @@ pub(crate) enum BucketCommand {
         user: Option<String>,
         #[command(flatten)]
         journal: JournalOptions,
-        /// Keep deleted and replaced files for this time, such as 7d; off removes those that are kept
+        /// Keep deleted and replaced files recoverable for this time, such as 7d; off also purges the files that are
+        /// recoverable now
         #[arg(long, value_name = "DURATION|off")]
         undelete: Option<Retention>,
     },
-    /// Keep replaced and deleted keys of an object-store bucket as versions, or stop that
+    /// Enable or suspend versioning, which keeps the replaced and deleted keys of an object-store bucket
     SetVersioning {
         #[command(flatten)]
         target: Target,
-        /// A suspended bucket keeps its existing versions
+        /// The new state of versioning. A suspended bucket keeps its existing versions
         #[arg(value_parser = ["enabled", "suspended"])]
         state: String,
     },
@@ -80,28 +81,28 @@ pub(crate) enum BucketCommand {
         #[arg(long)]
         wait: bool,
     },
-    /// Set the class of the disks of a bucket, and move its files in the background
+    /// Choose the class of disks that stores a bucket, and move its files in the background
     SetStorageType {
         #[command(flatten)]
         target: Target,
-        /// The class
+        /// The class of disks
         #[arg(ignore_case = true)]
         storage_type: StorageType,
         /// Print the progress until the existing files are moved
         #[arg(long)]
         wait: bool,
     },
-    /// Set the key that encrypts new files
+    /// Set the encryption key for the new files of a bucket
     SetEncryptionKey {
         #[command(flatten)]
         target: Target,
-        /// Name of the key
+        /// Name of the encryption key
         #[arg(short, long, alias = "bucketkey")]
         key: String,
     },
-    /// Enable object lock for good, and set or remove the default retention
+    /// Enable object lock permanently, and set or remove the default retention
     SetObjectLock(SetObjectLock),
-    /// Expire or convert keys by their age
+    /// Manage the rules that delete or convert keys when they reach an age
     #[command(subcommand)]
     Lifecycle(LifecycleCommand),
     #[command(flatten)]
@@ -147,7 +148,7 @@ pub(crate) struct Create {
         value_parser = WithUsage(EnumValueParser::<Layout>::new())
     )]
     layout: Option<Layout>,
-    /// The class of the disks for its files
+    /// The class of disks that stores the bucket's files
     #[arg(
         long,
         ignore_case = true,
@@ -164,10 +165,10 @@ pub(crate) struct Create {
     /// Keep replaced and deleted keys as versions; needs --layout obs
     #[arg(long)]
     versioning: bool,
-    /// Keep deleted and replaced files for this time, by default 1d, or off (see `ozone undelete`)
+    /// Keep deleted and replaced files recoverable for this time (default: 1d), or off (see `ozone undelete`)
     #[arg(long, value_name = "DURATION")]
     undelete: Option<Retention>,
-    /// Allow retention and legal holds. The default layout is then obs, which gets versioning too
+    /// Allow retention and legal holds. The default layout is then obs, for which versioning is enabled too
     #[arg(long)]
     object_lock: bool,
     /// Owner of the bucket (default: the current user)

@@ -21,7 +21,7 @@ pub(crate) struct CloneBucket {
     target: String,
     #[command(flatten)]
     quota: QuotaOptions,
-    /// Return while the OM works
+    /// Return at once, while the OM completes the clone in the background
     #[arg(long)]
     no_wait: bool,
 }

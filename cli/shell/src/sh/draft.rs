@@ -11,7 +11,7 @@ use crate::shell::Shell;
 
 #[derive(Debug, Clone, clap::Subcommand)]
 pub(crate) enum DraftCommand {
-    /// List your abandoned drafts; the owner of a bucket sees all
+    /// List your abandoned unpublished objects (drafts); the bucket's owner sees those of all users
     #[command(visible_alias = "ls")]
     List {
         /// [o3://HOST[:PORT]/]VOLUME/BUCKET[/PREFIX]
@@ -20,15 +20,15 @@ pub(crate) enum DraftCommand {
         #[command(flatten)]
         format: Format,
     },
-    /// Publish an abandoned draft as an object
+    /// Publish an abandoned draft, so that it becomes a normal object
     Recover {
         #[command(flatten)]
         draft: Target,
-        /// Publish it under this free key of the same bucket
+        /// Publish the draft under this unused key of the same bucket
         #[arg(long, value_name = "KEY")]
         to: Option<String>,
     },
-    /// Delete an abandoned draft, and leave the object of its key
+    /// Delete an abandoned draft; the published object with the same key is not changed
     Delete(Target),
 }
 

@@ -12,13 +12,14 @@ use crate::shell::Shell;
 
 #[derive(Debug, Clone, Default, PartialEq, clap::Args)]
 pub(crate) struct JournalOptions {
-    /// Whether to record changes for `ozone history` and events; `off` drops all entries (at first: on, except with GDPR)
+    /// Whether to record changes for `ozone history` and events; `off` deletes all entries (a new bucket has `on`,
+    /// unless it is a GDPR bucket)
     #[arg(long, value_name = "STATE", value_parser = ["on", "off"])]
     journal: Option<String>,
-    /// Keep the entries of the journal for this long (at first: 7d)
+    /// Keep the entries of the journal for this long (a new bucket has 7d)
     #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_unit)]
     journal_age: Option<Duration>,
-    /// Keep at most so many bytes of entries (at first: 64MB; more needs an administrator)
+    /// Maximum size of the journal (a new bucket has 64MB, and only an administrator may allow more)
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     journal_size: Option<u64>,
 }

@@ -48,22 +48,22 @@ pub(crate) struct RuleOptions {
     /// Delete keys at this age
     #[arg(long, value_name = "DAYS")]
     expire: Option<u32>,
-    /// Convert keys to erasure coding on the storage type DISK at this age
+    /// Convert keys to erasure coding and move them to the storage type DISK at this age
     #[arg(long, value_name = "DAYS", group = "transitions")]
     transition: Option<u32>,
     /// Delete versions this long after they were replaced
     #[arg(long, value_name = "DAYS")]
     expire_noncurrent: Option<u32>,
-    /// Keep this many of those versions of each key
+    /// Keep this many of the newest replaced versions of each key, whatever their age
     #[arg(long, value_name = "N", requires = "expire_noncurrent")]
     keep_noncurrent: Option<u32>,
-    /// Convert versions likewise, this long after they were replaced
+    /// Convert replaced versions as --transition does, this long after they were replaced
     #[arg(long, value_name = "DAYS", group = "transitions")]
     transition_noncurrent: Option<u32>,
-    /// Let these transitions only move the data from SSD to DISK
+    /// Make the transitions only move data from SSD to DISK, without erasure coding
     #[arg(long, requires = "transitions")]
     keep_redundancy: bool,
-    /// Remove the delete markers of keys without versions
+    /// Remove delete markers that have no versions left
     #[arg(long, conflicts_with = "expire")]
     expire_markers: bool,
     /// Abort multipart uploads at this age

@@ -81,7 +81,7 @@ enum Noun {
         #[command(subcommand)]
         command: Option<KeyCommand>,
     },
-    /// List, recover and delete the files that mounts have left unpublished in an object store
+    /// List, recover and delete the unpublished objects (drafts) that mounts have left in an object-store bucket
     #[command(disable_help_subcommand = true)]
     Draft {
         #[command(subcommand)]

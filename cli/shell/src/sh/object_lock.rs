@@ -14,9 +14,9 @@ use crate::shell::Shell;
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Mode {
-    /// Owners and administrators can end it early
+    /// Owners and administrators can end the retention early
     Governance,
-    /// No user can end it early
+    /// No user can end the retention early
     Compliance,
 }
 
@@ -35,13 +35,13 @@ pub(crate) struct SetObjectLock {
     /// [o3://HOST[:PORT]/]VOLUME/BUCKET
     #[arg(value_name = "URI")]
     uri: String,
-    /// The default retention of new keys (default: none)
+    /// The mode of the default retention for new keys (default: no retention)
     #[arg(long, ignore_case = true, requires = "period")]
     mode: Option<Mode>,
-    /// Its length in days
+    /// The length of the default retention in days
     #[arg(long)]
     days: Option<u32>,
-    /// Its length in years
+    /// The length of the default retention in years
     #[arg(long)]
     years: Option<u32>,
 }
@@ -74,10 +74,10 @@ pub(crate) struct LockOptions {
     /// Remove the retention
     #[arg(long, conflicts_with = "mode")]
     no_retention: bool,
-    /// A legal hold lasts until it is turned off
+    /// Turn the legal hold on or off; it protects the key until it is turned off
     #[arg(long, value_parser = ["on", "off"])]
     legal_hold: Option<String>,
-    /// Shorten, remove or change a governance retention
+    /// Allow a governance retention to be shortened, removed or changed
     #[arg(long)]
     bypass_governance: bool,
 }

@@ -10,7 +10,7 @@ use crate::shell::Shell;
 /// The quotas of a volume, bucket or directory.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(crate) struct QuotaOptions {
-    /// Maximum size of all copies, such as 10GB, 10GiB or 1.5TB
+    /// Maximum space, counting all replicas, such as 10GB, 10GiB or 1.5TB
     #[arg(
         long = "space-quota",
         visible_alias = "quota",
@@ -18,7 +18,7 @@ pub(crate) struct QuotaOptions {
         allow_negative_numbers = true
     )]
     space: Option<String>,
-    /// Maximum number of buckets in a volume, or else of files and directories
+    /// Maximum number of buckets in a volume, or of files and directories in a bucket or directory
     #[arg(
         long = "namespace-quota",
         value_name = "COUNT",
@@ -56,10 +56,10 @@ pub(crate) enum QuotaCommand {
         /// The volume, bucket or directory: [o3://HOST[:PORT]/]VOLUME[/BUCKET[/DIRECTORY]]
         #[arg(value_name = "URI")]
         uri: String,
-        /// Clear the maximum size
+        /// Clear the space quota
         #[arg(long)]
         space_quota: bool,
-        /// Clear the maximum number of names
+        /// Clear the quota on the number of buckets, files and directories
         #[arg(long)]
         namespace_quota: bool,
     },

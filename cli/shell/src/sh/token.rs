@@ -14,7 +14,7 @@ use crate::shell::Shell;
 
 #[derive(Debug, Clone, clap::Subcommand)]
 pub(crate) enum TokenCommand {
-    /// Get a token, for a job that finds it by HADOOP_TOKEN_FILE_LOCATION
+    /// Get a delegation token and write it to a file, which a job finds through HADOOP_TOKEN_FILE_LOCATION
     Get {
         #[command(flatten)]
         target: Target,
@@ -26,7 +26,7 @@ pub(crate) enum TokenCommand {
     Print(Target),
     /// Extend a token by ozone.manager.delegation.token.renew-interval
     Renew(Target),
-    /// End a token at once
+    /// Cancel a token immediately
     Cancel(Target),
 }
 

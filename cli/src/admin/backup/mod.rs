@@ -33,22 +33,24 @@ pub(super) enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Lists the backups, oldest first, and the files that each may no longer restore.
+    /// Lists the backups, oldest first, and which files each of them may be unable to restore.
     List(ReadArgs),
-    /// Reads backups completely, and fails if one is damaged, or if none restores all unchanged files.
+    /// Reads backups completely. Fails if one is damaged, or if none can restore all files that have not changed since.
     Verify {
-        /// Default: all backups.
+        /// The backup to verify. Default: all backups.
         id: Option<String>,
         #[command(flatten)]
         args: ReadArgs,
     },
-    /// Replaces the metadata of the stopped OM or SCM on this host, which becomes the only member.
+    /// Replaces the metadata of this host's stopped OM or SCM with a backup, and makes that server the only member of
+    /// its group.
     Restore(restore::RestoreArgs),
 }
 
 #[derive(Args)]
 pub(super) struct ReadArgs {
-    /// Reads this directory or https://HOST/BUCKET/PREFIX, and needs no server. Default: asks each OM and SCM.
+    /// Reads the backups in this directory or at https://HOST/BUCKET/PREFIX, which needs no running server. Default:
+    /// asks each OM and SCM.
     #[arg(long, value_name = "PLACE")]
     from: Option<String>,
     /// Prints JSON.

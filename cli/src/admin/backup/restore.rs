@@ -17,9 +17,9 @@ use crate::{output, recover};
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
     service: Service,
-    /// Default: the backup with the most changes in the last epoch, without known damage.
+    /// The backup to restore. Default: the most up-to-date backup of the latest epoch that has no known damage.
     id: Option<String>,
-    /// A directory or https://HOST/BUCKET/PREFIX. Default: the place of this server's backups.
+    /// A directory or https://HOST/BUCKET/PREFIX. Default: where this server stores its backups.
     #[arg(long, value_name = "PLACE")]
     from: Option<String>,
     /// The directory of `ozone up`, whose first OM or SCM is restored.

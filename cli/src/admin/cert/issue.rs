@@ -56,7 +56,8 @@ pub(in crate::admin) enum Command {
 pub(in crate::admin) struct WebService {
     /// Output file, for ozone.security.client.certificate.file. It contains the private key.
     file: PathBuf,
-    /// The names and addresses under which it serves HTTPS, separated by commas. Default: this host's name.
+    /// The host names and addresses under which the server offers HTTPS, separated by commas. Default: this host's
+    /// name.
     #[arg(long = "host", value_delimiter = ',')]
     hosts: Vec<String>,
     /// Validity period, such as 30d. Default: hdds.x509.default.duration.

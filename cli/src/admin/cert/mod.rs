@@ -35,11 +35,11 @@ pub(super) enum Command {
         #[command(flatten)]
         leader: Leader,
     },
-    /// Revokes a certificate with its renewals, and ends its connections. This cannot be undone.
+    /// Revokes a certificate and its renewals, and closes the connections that use them. This cannot be undone.
     Revoke(RevokeArgs),
     /// Starts to replace the root CA, or shows the progress.
     Rotate(RotateArgs),
-    /// Renews a client file now. Running clients do that themselves.
+    /// Renews a client's certificate file now. Running clients renew their files automatically.
     Renew {
         /// Default: ozone.security.client.certificate.file.
         file: Option<PathBuf>,
@@ -71,7 +71,7 @@ pub(super) struct RevokeArgs {
     /// Revokes all certificates that name this host or were requested from its address, as after a theft.
     #[arg(long, conflicts_with = "id")]
     host: Option<String>,
-    /// Accepts an id of which SCM has no record.
+    /// Revokes the id even if SCM has no record of it.
     #[arg(long)]
     force: bool,
     /// Only lists the certificates.
@@ -83,13 +83,14 @@ pub(super) struct RevokeArgs {
 
 #[derive(Args)]
 pub(super) struct RotateArgs {
-    /// Ends the trust in the old root, once all holders have renewed.
+    /// Stops trusting the old root CA, once all certificates have been renewed.
     #[arg(long)]
     finish: bool,
-    /// With --finish, locks the remaining holders out. Otherwise replaces an unfinished rotation.
+    /// With --finish, locks out the users and servers that have not renewed their certificates. Without it, replaces an
+    /// unfinished rotation.
     #[arg(long)]
     force: bool,
-    /// Only lists the holders that depend on the old root.
+    /// Only lists the users and servers whose certificates depend on the old root CA.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]

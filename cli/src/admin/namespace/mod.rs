@@ -29,7 +29,7 @@ pub(crate) enum NamespaceCommand {
         /// Lists files too
         #[arg(short, long)]
         file: bool,
-        /// Also prints the space of all copies
+        /// Also prints the space that all replicas take
         #[arg(short, long)]
         replica: bool,
         /// Omits the header
@@ -41,7 +41,7 @@ pub(crate) enum NamespaceCommand {
     },
     /// Prints the quota of a volume, bucket or directory, and its usage
     Quota(Target),
-    /// Prints how many files below a path there are of each size; lists all of them
+    /// Prints how many files of each size are below a path. It has to list all of those files
     Dist(Target),
     /// Prints the usage of each user in a bucket, a volume or the cluster
     Users(OwnerTarget),
@@ -64,7 +64,7 @@ pub(crate) struct Target {
 pub(crate) struct OwnerTarget {
     #[command(flatten)]
     target: Target,
-    /// Prints only this one
+    /// Prints only the user or group with this name
     #[arg(long)]
     name: Option<String>,
 }

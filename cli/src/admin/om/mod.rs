@@ -61,7 +61,7 @@ pub(crate) enum OmCommand {
         /// Refuses unless the OM is on this host (also -hostname)
         #[arg(long, alias = "hostname")]
         node_host_address: Option<String>,
-        /// Accepted as in Apache Ozone. The other OMs need no new configuration, so there is no check to skip
+        /// Has no effect, and is accepted for compatibility with Apache Ozone
         #[arg(long, hide = true)]
         force: bool,
     },
@@ -70,7 +70,8 @@ pub(crate) enum OmCommand {
         #[command(flatten)]
         service: OmService,
     },
-    /// Declares the leader's clock right, so that deletion by age resumes after a long downtime (administrators only)
+    /// Confirms that the leader's clock is correct, so that deletion by age resumes after a long downtime
+    /// (administrators only)
     ConfirmClock {
         #[command(flatten)]
         service: OmService,
@@ -90,7 +91,7 @@ pub(crate) enum OmCommand {
 pub(crate) struct NamedOm {
     #[command(flatten)]
     service: OmService,
-    /// An OM outside the configured services (also -host)
+    /// Address of an OM that is not in the configured services (also -host)
     #[arg(long, value_name = "HOST[:PORT]", conflicts_with = "service_id")]
     service_host: Option<String>,
 }

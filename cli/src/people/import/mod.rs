@@ -41,20 +41,20 @@ const EXTEND: &str = "which may have been revoked here since an earlier run. If 
 pub(crate) struct ImportArgs {
     /// The directory iam-assets, from the archive of `mc admin cluster iam export`.
     dir: PathBuf,
-    /// Gives a user, group or policy a name here, as in group:staff=analysts. A user or group of that name is taken as the same.
-    /// A policy with a mapping may also open buckets that no import has filled.
+    /// Imports a user, group or policy under another name, as in group:staff=analysts. An existing user or group of
+    /// that name is treated as the same one. A mapped policy may also grant access to buckets that were not imported.
     #[arg(long, value_name = "KIND:OLD=NEW", value_parser = parse_mapping)]
     map: Vec<(String, String)>,
-    /// Goes without these, as in policy:consoleAdmin,key:backup.
+    /// Leaves these items out of the import, as in policy:consoleAdmin,key:backup.
     #[arg(long, value_name = "KIND:NAME", value_delimiter = ',', value_parser = parse_item)]
     skip: Vec<String>,
-    /// Lets these keep rights that the export lacks, as in user:ann,key:backup.
+    /// Lets these users and access keys keep permissions that are not in the export, as in user:ann,key:backup.
     #[arg(long, value_name = "KIND:NAME", value_delimiter = ',', value_parser = parse_item)]
     keep: Vec<String>,
-    /// Also gives further keys, groups and policies to the users and groups that exist here.
+    /// Also adds access keys, groups and policies to the users and groups that already exist in this cluster.
     #[arg(long)]
     extend: bool,
-    /// Gives these policies their exported documents, as in logs,backup.
+    /// Replaces these existing policies with the exported ones, as in logs,backup.
     #[arg(long, value_name = "POLICY", value_delimiter = ',')]
     replace: Vec<String>,
 }

@@ -45,13 +45,13 @@ pub(crate) enum KeyCommand {
     Delete {
         #[command(flatten)]
         target: VersionTarget,
-        /// Delete in spite of a governance retention, and without the trash
+        /// Delete the key even if it is under governance retention, and skip the trash
         #[arg(long)]
         bypass_governance: bool,
     },
     /// List the versions and delete markers of a key or a bucket, the newest first
     Versions(versions::Versions),
-    /// Make a copy of an older version the current one
+    /// Restore an older version of a key, by copying it to a new current version
     Restore(versions::Restore),
     /// Set the retention or the legal hold of a key
     Lock {
@@ -64,7 +64,7 @@ pub(crate) enum KeyCommand {
     Rename(Rename),
     /// Copy a key within its bucket, sharing its blocks if the replication is the same
     Cp(copy::Cp),
-    /// Store a key again with another replication, unless it changes meanwhile
+    /// Rewrite a key with another replication; fails if the key changes meanwhile
     Rewrite(copy::Rewrite),
     /// Read a key and print its checksum as JSON
     Checksum(checksum::Checksum),

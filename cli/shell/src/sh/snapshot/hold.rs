@@ -27,7 +27,7 @@ pub(crate) struct Hold {
     /// The end of the hold, such as 2035-01-01T00:00:00Z; not even root can release it earlier
     #[arg(long, value_name = "TIME")]
     until: Option<jiff::Timestamp>,
-    /// Like --until, with a time from now, such as 30d
+    /// Hold the snapshot for this long from now, such as 30d; not even root can release it earlier
     #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration_with_unit, conflicts_with = "until")]
     length: Option<Duration>,
 }

@@ -38,9 +38,9 @@ pub(crate) enum SnapshotCommand {
     Delete(Delete),
     /// Rename a snapshot
     Rename(Rename),
-    /// Bring a file, a directory or a bucket back to its state in a snapshot
+    /// Restore a file, a directory or a bucket to its state in a snapshot
     Restore(Restore),
-    /// Keep a snapshot from deletion, until its release or until a date
+    /// Protect a snapshot from deletion, until the hold is released or until a date
     Hold(Hold),
     /// Remove a hold from a snapshot
     Release(HoldName),

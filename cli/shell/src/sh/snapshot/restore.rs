@@ -32,16 +32,16 @@ pub(crate) struct Restore {
     /// List the changes without making them: + create, - remove, M replace, R move, ! skip
     #[arg(long, conflicts_with_all = ["status", "cancel", "no_wait", "json"])]
     dry_run: bool,
-    /// Keep no snapshot of the state before the restore
+    /// Do not keep the snapshot that allows the restore to be undone
     #[arg(long, conflicts_with_all = ["status", "cancel"])]
     no_undo: bool,
-    /// Return while the OM works
+    /// Return at once, while the OM completes the restore in the background
     #[arg(long)]
     no_wait: bool,
     /// Show the current or last restore of the bucket
     #[arg(long)]
     status: bool,
-    /// Stop the current restore; the entries that it has restored stay
+    /// Stop the current restore; files that are already restored stay restored
     #[arg(long)]
     cancel: bool,
     #[command(flatten)]

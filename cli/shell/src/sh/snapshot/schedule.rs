@@ -15,7 +15,8 @@ use crate::shell::Shell;
 
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum ScheduleCommand {
-    /// Replace the schedule of a bucket; its snapshots beyond the new counts are deleted unless they are held
+    /// Replace the snapshot schedule of a bucket; scheduled snapshots beyond the new counts are deleted unless they are
+    /// held
     Set(Set),
     /// Show the schedule of a bucket
     Get {
@@ -36,16 +37,16 @@ pub(crate) struct Set {
     /// Take a snapshot at this interval, such as 15m
     #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_unit, requires = "keep")]
     every: Option<Duration>,
-    /// Keep a snapshot for each of N intervals
+    /// Keep one snapshot for each of the last N intervals that have one
     #[arg(long, value_name = "N", requires = "every")]
     keep: Option<u32>,
-    /// Keep a snapshot for each of N hours
+    /// Keep one snapshot for each of the last N hours that have one
     #[arg(long, value_name = "N")]
     hourly: Option<u32>,
-    /// Keep a snapshot for each of N days
+    /// Keep one snapshot for each of the last N days that have one
     #[arg(long, value_name = "N")]
     daily: Option<u32>,
-    /// Keep a snapshot for each of N weeks
+    /// Keep one snapshot for each of the last N weeks that have one
     #[arg(long, value_name = "N")]
     weekly: Option<u32>,
     /// Hold each snapshot for this long, such as 7d; not even root can delete it earlier
