@@ -266,7 +266,7 @@ def readers():
 
 
 def tree():
-    guide = (pathlib.Path(__file__).parents[2] / "docs/guide/moving-a-tree.md").read_text()
+    guide = (pathlib.Path(__file__).parents[2] / "docs/guide/migration.md").read_text()
     copy, compare = (line.strip() for line in guide.splitlines() if line.strip().startswith("rsync "))
     projects = unique("projects")
     ozone("sh", "bucket", "create", "--layout", "fso", f"s3v/{projects}")

@@ -27,7 +27,7 @@ from importing import LAST, MIB, MORE, OZONE, PORT, SCENARIO, Proxy, Source, ass
 
 OLD, NEW, ROOT = f"http://127.0.0.1:{PORT}", os.environ["S3_ENDPOINT"], ("minioadmin", "minio-secret")
 TOOLS = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache") / "ozone-tools/moving-in"
-GUIDE = pathlib.Path(__file__).parents[2] / "docs/guide/moving-in.md"
+GUIDE = pathlib.Path(__file__).parents[2] / "docs/guide/migration.md"
 work = pathlib.Path(tempfile.mkdtemp())
 atexit.register(shutil.rmtree, work)
 source = Source(OLD, ROOT)
