@@ -11,9 +11,9 @@ publish() {
   local host
   [[ ! -e $SHARED/published ]] || return 0
   on $EDGE issue_certificate
-  on 1 follow "$MANUAL/https.md" 'Behind HAProxy'
+  on 1 follow "$MANUAL/security.md" 'Behind HAProxy'
   for host in "${MANAGERS[@]}"; do
-    on "$host" in_directory /run/site follow "$MANUAL/https.md" 'With your own certificate'
+    on "$host" in_directory /run/site follow "$MANUAL/security.md" 'With your own certificate'
   done
   on $EDGE start_haproxy
   eventually on $EDGE at_public_name all_backends_answer
@@ -29,7 +29,7 @@ issue_certificate() {
 }
 
 start_haproxy() {
-  block "$MANUAL/https.md" 'Behind HAProxy' haproxy | sed "s/10\.0\.0\./$NET./" >haproxy.cfg
+  block "$MANUAL/security.md" 'Behind HAProxy' haproxy | sed "s/10\.0\.0\./$NET./" >haproxy.cfg
   printf '%s\n' 'listen statistics' 'mode http' 'bind 127.0.0.1:8404' 'stats uri /' >statistics.cfg
   haproxy -D -n 200 -f haproxy.cfg -f statistics.cfg
 }

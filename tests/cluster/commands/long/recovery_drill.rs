@@ -1,4 +1,4 @@
-//! Runs the guide's recovery drill verbatim.
+//! Runs the manual's recovery drill verbatim.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -23,7 +23,7 @@ fn run(cluster: &Daemons, mounts: &[PathBuf], minio: &Minio, heading: &str) -> [
     let path = format!("{}:/usr/bin:/bin", binary().parent().unwrap().display());
     let output = Command::new("bash")
         .args(["-euo", "pipefail", "-c"])
-        .arg(commands_under("docs/guide/recovery-drill.md", heading))
+        .arg(commands_under("docs/operations/backups.md", heading))
         .current_dir(cluster.dir())
         .env("PATH", path)
         .env("OZONE_CONF_DIR", cluster.dir())
@@ -62,31 +62,36 @@ fn the_page_recovers_from_an_attack_and_from_the_loss_of_the_cluster() {
         (a, printed)
     };
 
-    let (original, _) = section("Create files");
+    let (original, _) = section("Drill: create files");
     let video = &original[Path::new("video")];
     assert!(video.xattrs.contains_key("system.posix_acl_access"));
-    section("Protect them");
+    section("Drill: protect them");
 
-    let (damaged, [refusals, reasons]) = section("Attack");
+    let (damaged, [refusals, reasons]) = section("Drill: attack");
     assert_every_file_is_damaged(&original, &damaged);
     let listed = cluster.succeed(&["sh", "snapshot", "list", BUCKET]);
     let scheduled = listed.matches("\"scheduled\"").count();
     assert_eq!(refusals.matches("refused").count(), 3 * scheduled);
     assert!(reasons.contains("is held by"), "{reasons}");
 
-    let (restored, [report, _]) = section("Restore");
+    let (restored, [report, _]) = section("Drill: restore the snapshot");
     assert_same(&original, &restored, "after the restore");
     let report: serde_json::Value = serde_json::from_str(&report).unwrap();
     let snapshots = mounts[0].join(BUCKET).join(".snapshot");
     let undo = snapshots.join(report["undoSnapshot"].as_str().unwrap());
     assert_same(&damaged, &capture(&undo), "in the undo snapshot");
 
-    let (last, _) = section("Lose the cluster");
+    let (last, _) = section("Drill: lose the cluster");
     cluster.assert_running();
     drop((second, cluster));
 
     let new = start();
-    run(&new, &[new.mountpoint()], &minio, "Restore from the mirror");
+    run(
+        &new,
+        &[new.mountpoint()],
+        &minio,
+        "Drill: restore from the mirror",
+    );
     let recovered = capture(&new.mountpoint().join(BUCKET));
     assert_same(&last, &recovered, "in the new cluster");
 }

@@ -11,7 +11,7 @@ const SITE_CERTIFICATE: &str = "cd /srv; openssl req -x509 -newkey rsa:2048 -nod
     -addext subjectAltName=DNS:s3.example.com -out fullchain.pem -keyout privkey.pem";
 
 fn https_page(heading: &str) -> String {
-    commands_under("docs/operations/https.md", heading)
+    commands_under("docs/operations/security.md", heading)
 }
 
 fn console(host: usize) -> String {

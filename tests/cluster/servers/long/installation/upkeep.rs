@@ -153,7 +153,7 @@ fn a_stopped_om_keeps_the_other_managers_and_the_console_forgets_a_removed_one()
 fn one_command_adds_or_replaces_a_disk() {
     let (hosts, _) = installed(4);
     let host = 4;
-    let page = |heading: &str| commands_under("docs/operations/disks.md", heading);
+    let page = |heading: &str| commands_under("docs/operations/hosts.md", heading);
     hosts.refuses(host, &page("Adding a disk"), "correct the name");
     hosts.run(host, "mkdir /srv/disk3 /srv/disk4");
     hosts.run(host, &page("Adding a disk"));

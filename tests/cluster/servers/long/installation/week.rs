@@ -165,9 +165,9 @@ fn find_busiest_client(hosts: &Hosts) {
 }
 
 fn change_disks(hosts: &Hosts) {
-    let commands = task("disks", "Replacing a working disk").replace("HOST", &address(3));
+    let commands = task("hosts", "Replacing a working disk").replace("HOST", &address(3));
     assert!(
-        commands.contains(&task("disks", "Adding a disk")),
+        commands.contains(&task("hosts", "Adding a disk")),
         "no disk is added by\n{commands}"
     );
     hosts.run(3, "mkdir /srv/disk3");
@@ -210,7 +210,7 @@ fn replace_manager(hosts: &mut Hosts) {
 
 /// The task includes the restart of all services.
 fn change_setting(hosts: &Hosts) {
-    let commands = task("settings", "Changing a setting everywhere");
+    let commands = task("installation", "Changing a setting everywhere");
     assert!(
         commands.contains(&task("hosts", "Restarting the cluster")),
         "no restart in\n{commands}"
