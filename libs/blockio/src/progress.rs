@@ -67,9 +67,13 @@ pub(crate) fn record() {
     let _ = WATCH.try_with(|watch| *watch.0.lock() = Some(Instant::now()));
 }
 
-/// Runs `wait`, and records progress whenever the result of `sample` grows. The first result is only a baseline: it
-/// includes the start of the call, and the bytes that the socket of a paused datanode still takes.
-pub(crate) async fn follow<F: Future>(wait: F, sample: impl Fn() -> Option<Instant>) -> F::Output {
+/// Runs `wait`, and records progress whenever a call advances. `sample` returns the id of the awaited call, and the time of
+/// its latest progress. The first sample of each call is only a baseline: it includes the start of the call, and the bytes
+/// that the socket of a paused datanode still takes. So a request that is merely sent again is no progress.
+pub(crate) async fn follow<F: Future>(
+    wait: F,
+    sample: impl Fn() -> Option<(u64, Instant)>,
+) -> F::Output {
     let mut wait = std::pin::pin!(wait);
     if WATCH.try_with(|_| ()).is_err() {
         return wait.await;
@@ -79,11 +83,13 @@ pub(crate) async fn follow<F: Future>(wait: F, sample: impl Fn() -> Option<Insta
         if let Ok(output) = tokio::time::timeout(SAMPLE_INTERVAL, wait.as_mut()).await {
             return output;
         }
-        let latest = sample();
-        if highest.is_some() && latest > highest {
-            record();
+        let Some((call, at)) = sample() else { continue };
+        match highest {
+            Some((known, before)) if known == call && at <= before => continue,
+            Some((known, _)) if known == call => record(),
+            _ => {}
         }
-        highest = highest.max(latest);
+        highest = Some((call, at));
     }
 }
 
@@ -94,11 +100,11 @@ mod tests {
     use super::*;
 
     /// Returns whether work may go on after its first limit, once `follow` has taken two samples.
-    async fn goes_on(progress: impl Fn() -> Instant, rest: impl Future) -> bool {
-        let samples = Semaphore::new(0);
+    async fn goes_on(progress: impl Fn(u64) -> (u64, Instant), rest: impl Future) -> bool {
+        let (samples, calls) = (Semaphore::new(0), std::cell::Cell::new(0));
         let call = follow(samples.acquire_many(2), || {
             samples.add_permits(1);
-            Some(progress())
+            Some(progress(calls.replace(calls.get() + 1)))
         });
         let watch = ProgressWatch::default();
         drop(watch.observe(call).await);
@@ -109,7 +115,14 @@ mod tests {
     #[tokio::test]
     async fn only_a_call_that_advances_outlasts_the_limit() {
         let started = Instant::now();
-        assert!(goes_on(Instant::now, async { sleep(SAMPLE_INTERVAL).await }).await);
-        assert!(!goes_on(|| started, std::future::pending::<()>()).await);
+        assert!(
+            goes_on(|_| (1, Instant::now()), async {
+                sleep(SAMPLE_INTERVAL).await
+            })
+            .await
+        );
+        assert!(!goes_on(|_| (1, started), std::future::pending::<()>()).await);
+        let resent = |call| (call, Instant::now());
+        assert!(!goes_on(resent, std::future::pending::<()>()).await);
     }
 }

@@ -150,7 +150,7 @@ impl<'a> StripedBlock<'a> {
         );
         let range = self.unit_range(cell);
         // The request may be that of another reader.
-        let sample = || self.datanodes.streams.read_progress(member, &range);
+        let sample = || self.datanodes.streams.read_call(member, &range);
         tokio::select! {
             biased;
             data = progress::follow(slot.get_or_try_init(|| read), sample) => data.cloned(),

@@ -144,12 +144,18 @@ impl Streams {
 
     /// Returns when the read of `range` last made progress, or `None` if it does not wait for `member`.
     pub(crate) fn read_progress(&self, member: &Member, range: &BlockRange) -> Option<Instant> {
+        self.read_call(member, range).map(|(_, at)| at)
+    }
+
+    /// Like [`read_progress`](Self::read_progress), with the id of the call.
+    pub(crate) fn read_call(&self, member: &Member, range: &BlockRange) -> Option<(u64, Instant)> {
         let link = self.link(&member.address, Kind::Read);
-        link.progress(link.find(Position {
+        let id = link.find(Position {
             container: range.location.container as i64,
             block: range.location.local as i64,
             offset: range.offset,
-        })?)
+        })?;
+        Some((id, link.progress(id)?))
     }
 
     /// Returns the datanode's liveness probe, or `None` if its address is invalid.
@@ -183,7 +189,7 @@ impl PendingCall {
                 true => silence.end(),
                 false => silence.extend(Instant::now()),
             }
-            latest
+            latest.map(|at| (id, at))
         };
         let response = progress::follow(self.receive(), sample).await?;
         silence.end();
