@@ -105,6 +105,8 @@ pub enum Feature {
     DenialsOfTargets,
     /// A mount can send its queue after an eviction, and changes of extended attributes set the stamp that fences it.
     LateBatches,
+    /// An empty object that a mount publishes has a stamp, which tells it from an upload.
+    StampedEmptyObjects,
     /// A change of attributes can name the row from which it was derived.
     ConditionalAttributes,
 }
@@ -140,6 +142,7 @@ impl Feature {
             | Self::Undelete
             | Self::ProvisionalMarkers => 18,
             Self::QueuedRevocations | Self::KnownNamesOfChanges => 19,
+            Self::StampedEmptyObjects => 19,
             Self::EscapedNames | Self::DenialsOfTargets => 19,
             Self::LateBatches | Self::ConditionalAttributes => 19,
             Self::DefaultUndelete | Self::KeptAncestors | Self::KeptLosses | Self::NarrowCopies => {

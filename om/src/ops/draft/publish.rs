@@ -11,7 +11,7 @@ use crate::ops::operation::{
     ContentAccess, LeaseEffects, Operation, Prepare, RowBound, Space, Targets, Verb, WriteOperation,
 };
 use crate::state::apply::Apply;
-use crate::state::content::etag;
+use crate::state::content::{etag, fencing};
 use crate::state::journal;
 use crate::state::namespace::{self, Slot, drafts, kept_files};
 use crate::state::target::Target;
@@ -105,6 +105,12 @@ pub(super) fn publish(
         md5.filter(|_| record.has_one_writer && record.session == apply.command.session)
     {
         etag::set(row, md5);
+    }
+    if row.content_stamp.is_none()
+        && row.size == 0
+        && apply.command.layout.has(Feature::StampedEmptyObjects)
+    {
+        fencing::check_and_stamp(&mut row.content_stamp, None, apply.command)?;
     }
     super::settle_rights(apply, root, &name, row, record.base_id != 0 && !displaces)?;
     // No client has seen a copy that this command has made.

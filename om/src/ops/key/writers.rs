@@ -46,7 +46,7 @@ pub(crate) fn check_rewrite(
     }
     write_lease::check_absent(old)?;
     // Among uploads the last one wins, as in S3.
-    let is_from_mount = old.content_stamp.is_some() || old.size == 0;
+    let is_from_mount = is_from_mount(apply, old);
     let is_unchecked = args
         .holders
         .as_ref()
@@ -64,6 +64,13 @@ pub(crate) fn check_rewrite(
         return Ok(true);
     };
     Err(OmError::refused(status, message))
+}
+
+/// Whether a mount has created or written the file. A new, empty file has no stamp yet, and unlike an upload no digest.
+fn is_from_mount(apply: &Apply<'_>, row: &InodeRow) -> bool {
+    let is_upload = apply.command.layout.has(Feature::StampedEmptyObjects)
+        && row.metadata.iter().any(|pair| pair.key == etag::KEY);
+    row.content_stamp.is_some() || (row.size == 0 && !is_upload)
 }
 
 fn still_written(key: &str) -> String {

@@ -52,13 +52,12 @@ fn object_path(key: &str) -> String {
 }
 
 impl Model {
-    fn new() -> Self {
+    fn new(mut options: ClusterOptions) -> Self {
         let sets = [
             "ozone.block.deleting.service.interval=300ms",
             "ozone.snapshot.deleting.service.interval=300ms",
             "ozone.om.freed.block.grace=500ms",
         ];
-        let mut options = ClusterOptions::with_fso_buckets();
         options.sets.extend(sets.map(str::to_owned));
         let cluster = Cluster::start(options);
         let s3 = S3::of(&cluster, "root");
@@ -354,7 +353,7 @@ fn assert_same(tree: &Tree, root: &Path, when: &str) {
 
 #[test]
 fn snapshots_are_immutable_across_uploads_copies_and_restarts() {
-    let mut model = Model::new();
+    let mut model = Model::new(ClusterOptions::with_fso_buckets());
     for round in 0..number("ROUNDS", 2) {
         for _ in 0..4 {
             (0..10).for_each(|_| model.step());
@@ -385,4 +384,40 @@ fn snapshots_are_immutable_across_uploads_copies_and_restarts() {
         response if response.status == 204 => Ok(()),
         response => Err(response.text),
     });
+}
+
+#[test]
+fn an_upload_that_copies_from_its_own_key_yields_to_a_mount_but_not_to_another_upload() {
+    let models = [
+        ClusterOptions::with_fso_buckets(),
+        ClusterOptions::default(),
+    ]
+    .map(Model::new);
+    let cases = models
+        .iter()
+        .flat_map(|it| [(it, false, 200), (it, true, 409)]);
+    for (model, is_from_mount, status) in cases {
+        model.done("PUT", ("/bucket/a", &[]), b"old");
+        let begun = model.done("POST", ("/bucket/a", &[("uploads", "")]), b"");
+        let id = begun
+            .split(['<', '>'])
+            .skip_while(|it| *it != "UploadId")
+            .nth(1)
+            .unwrap();
+        let part = [("partNumber", "1"), ("uploadId", id)];
+        let etag = model.copy(("/bucket/a", &part), "a", None);
+        if is_from_mount {
+            let bucket = model.cluster.mountpoint().join("s3v/bucket");
+            fs::write(bucket.join("empty"), "").unwrap();
+            fs::rename(bucket.join("empty"), bucket.join("a")).unwrap();
+        } else {
+            model.done("PUT", ("/bucket/a", &[]), b"");
+        }
+        let body = format!(
+            "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
+        );
+        let upload = ("/bucket/a", &[("uploadId", id)][..]);
+        let response = model.s3.call_with_query("POST", upload, body.as_bytes());
+        assert_eq!(response.status, status, "{}", response.text);
+    }
 }
