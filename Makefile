@@ -49,7 +49,7 @@ help:
 	@echo '             RATE=1000   maximum requests per second of the fuzzer, which runs for MINUTES (default there: 60)'
 	@echo '             DISK_MIB=1024   size of the three disks in memory that SQLite and pgbench write 20 times'
 	@echo '             SEEDS=5000  runs of the simulation'
-	@echo '             SEED=       seed of a run to reproduce; by default, each test picks a new seed and prints it'
+	@echo '             SEED=       seed of the random choices: by default a new one here, and 1 for all other targets'
 	@echo 'make advisories   check the libraries against the RustSec database'
 	@echo 'make docs    regenerate the references of metrics, commands and settings, and services/recon/openapi.json'
 	@echo 'make manual  build the manual in dist/manual'
@@ -204,10 +204,12 @@ erasure-test: root tools test-binaries
 object-store-test: root tools test-binaries
 	OBJECT_STORES=1 cargo nextest run --workspace --profile object-stores
 
+soak: export SEED := $(or $(SEED),$(shell echo $$SRANDOM))
+soak: export PROPTEST_RNG_SEED = $(SEED)
 soak: root tools test-binaries long-test upgrade-test erasure-test object-store-test
 	@scripts/setup.sh soak
 	@echo "soak: ROUNDS=$${ROUNDS:-50} per kill and power-cut test, for at least" \
-	  "MINUTES=$${MINUTES:-0} each; SEED=$${SEED:-(random, printed by each test)};" \
+	  "MINUTES=$${MINUTES:-0} each; SEED=$$SEED;" \
 	  "$${FILES:-100000} files, $${MIB:-2048} MiB"
 	ROUNDS=$${ROUNDS:-50} cargo test -p ozone-tests --test servers --test mount -- \
 	  durability:: write_back:: inline_packing:: --test-threads=1 --nocapture

@@ -6,6 +6,7 @@
 #   test.sh --long SECONDS NUMBER   slices of them for about that time but at least one, beginning with the slice that NUMBER chooses
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit 1
+export PROPTEST_RNG_SEED=${SEED:-1}
 
 readonly LONG='test(/^long::/)' SLICES=36
 work=$(mktemp -d)

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
@@ -38,14 +39,13 @@ pub fn write_unsplit(path: &Path, content: &[u8]) -> io::Result<File> {
     Ok(file)
 }
 
-/// Returns a generator seeded from the `SEED` environment variable, or randomly. Prints the seed.
+/// Returns a generator that makes the same choices in every run with the same `SEED`, which is 1 by default. Each further
+/// generator of a test makes other choices.
 pub fn rng() -> StdRng {
-    let seed = match std::env::var("SEED") {
-        Ok(seed) => seed.parse().expect("SEED must be a number"),
-        Err(_) => rand::random(),
-    };
+    static EARLIER: AtomicU64 = AtomicU64::new(0);
+    let seed = number("SEED", 1) as u64;
     println!("SEED={seed} reproduces this run");
-    StdRng::seed_from_u64(seed)
+    seeded(seed ^ (EARLIER.fetch_add(1, Ordering::Relaxed) << 32))
 }
 
 /// Parses the environment variable `name`, or returns `default` if it is unset.

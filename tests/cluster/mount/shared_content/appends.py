@@ -144,7 +144,7 @@ def size_after_own_write():
 
 def exerciser():
     """Random calls, one at a time, each on a random mount. Every result must be that of a local file."""
-    seed = int(os.environ.get("SEED") or random.getrandbits(63))
+    seed = int(os.environ.get("SEED", "1"))
     print(f"SEED={seed} reproduces this run", file=sys.stderr)
     rng, model = random.Random(seed), bytearray()
     paths = [mount + "/file" for mount in (HERE, THERE)]

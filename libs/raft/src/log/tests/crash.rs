@@ -209,7 +209,7 @@ async fn run_crashes(seed: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_acknowledged_entry_survives_power_cuts_and_kills() {
-    let first: u64 = rand::rng().random_range(0..u64::MAX / 2);
+    let first: u64 = std::env::var("SEED").map_or(1, |it| it.parse().unwrap());
     println!("seeds from {first}");
     for seed in first..first + 100 {
         run_crashes(seed).await;

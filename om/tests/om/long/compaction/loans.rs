@@ -8,7 +8,7 @@ use crate::compaction::loans::Editor;
 #[test]
 fn random_edits_deletions_and_moves_change_no_version_and_no_snapshot() {
     let seeds =
-        std::env::var("SEED").map_or(0..6, |it| it.parse().map(|it: u64| it..it + 1).unwrap());
+        std::env::var("SEED").map_or(0..6, |it| it.parse().map(|it: u64| it..it + 6).unwrap());
     for seed in seeds {
         println!("SEED={seed}");
         let (mut it, mut random) = (Editor::new(seed % 3 > 0), StdRng::seed_from_u64(seed));
