@@ -16,8 +16,8 @@ pub(crate) struct Evictions {
     /// The sessions that a rival has met after their timeout.
     due: Mutex<BTreeSet<u64>>,
     recent: Mutex<VecDeque<EvictionReport>>,
-    /// The next sessions of the mounts that were evicted for a rival, oldest first.
-    successors: Mutex<VecDeque<u64>>,
+    /// The next sessions of the mounts that were evicted for a rival, by id, and so oldest first.
+    successors: Mutex<BTreeSet<u64>>,
 }
 
 impl Evictions {
@@ -25,9 +25,9 @@ impl Evictions {
     pub(crate) fn admit_late(&self, successor: u64) {
         let mut successors = self.successors.lock();
         if successors.len() == MAX_SUCCESSORS {
-            successors.pop_front();
+            successors.pop_first();
         }
-        successors.push_back(successor);
+        successors.insert(successor);
     }
 
     /// Whether [`Self::admit_late`] has named the session. A later leader cannot know whether an operator wanted to stop
