@@ -44,6 +44,14 @@ static IS_PROC_OURS: LazyLock<bool> = LazyLock::new(|| {
 
 static HAS_OUTSIDE_CALLERS: AtomicBool = AtomicBool::new(false);
 
+/// What `/proc` tells about a call that may be a `writev`.
+pub(crate) enum VectorWrite {
+    /// The total length of its buffers.
+    Length(u64),
+    /// The thread has not gone to sleep: it waits for a core, or its request is asynchronous.
+    Unknown,
+}
+
 /// The process of a calling thread.
 pub(crate) struct Process {
     /// The thread group id, as `/proc` numbers it.
@@ -184,7 +192,7 @@ pub(crate) async fn files_with_stores(
 
 /// Returns the length of all buffers of the `writev` in which the thread waits for a reply. Returns `None` for another call,
 /// and if this process may not inspect the thread.
-pub(crate) async fn vector_write_length(thread: Option<NonZeroU32>) -> Option<u64> {
+pub(crate) async fn vector_write_length(thread: Option<NonZeroU32>) -> Option<VectorWrite> {
     const CALLS: [libc::c_long; 3] = [libc::SYS_writev, libc::SYS_pwritev, libc::SYS_pwritev2];
     const WORD: usize = size_of::<usize>();
     let thread = thread.filter(|it| it.get() < PID_MAX_LIMIT)?;
@@ -193,8 +201,11 @@ pub(crate) async fn vector_write_length(thread: Option<NonZeroU32>) -> Option<u6
         // The kernel shows the call only once the thread has gone to sleep.
         let call = loop {
             let call = read(&format!("/proc/{number}/syscall"))?;
-            if !call.starts_with("running") || began.elapsed() > SLEEP_TIMEOUT {
+            if !call.starts_with("running") {
                 break call;
+            }
+            if began.elapsed() > SLEEP_TIMEOUT {
+                return Some(VectorWrite::Unknown);
             }
             std::thread::yield_now();
         };
@@ -210,9 +221,9 @@ pub(crate) async fn vector_write_length(thread: Option<NonZeroU32>) -> Option<u6
         let memory = fs::File::open(format!("/proc/{number}/mem")).ok()?;
         memory.read_exact_at(&mut vector, address).ok()?;
         let lengths = vector.as_chunks::<WORD>().0.iter().skip(1).step_by(2);
-        Some(lengths.fold(0, |sum: u64, it| {
+        Some(VectorWrite::Length(lengths.fold(0, |sum: u64, it| {
             sum.saturating_add(usize::from_ne_bytes(*it) as u64)
-        }))
+        })))
     };
     let found = tokio::time::timeout(PROC_TIMEOUT, tokio::task::spawn_blocking(find)).await;
     found.ok()?.ok()?

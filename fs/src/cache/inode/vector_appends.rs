@@ -9,7 +9,7 @@ use std::num::NonZeroU32;
 use ozone_macros::boxed_async;
 
 use crate::cache::inode::Inode;
-use crate::host::processes::vector_write_length;
+use crate::host::processes::{VectorWrite, vector_write_length};
 
 /// A request with all its pages has at least one byte in each.
 const MIN_FIRST_PART: usize = 256;
@@ -49,17 +49,22 @@ impl Inode {
         has_rest || (length >= MIN_FIRST_PART && (is_used != Some(false) || is_shared()))
     }
 
-    /// Whether the call of `thread` is known to append more than the `length` bytes for whose reply it waits.
+    /// Whether the call of `thread` may append more than the `length` bytes for whose reply it waits.
     pub(crate) async fn has_further_part(&self, thread: Option<NonZeroU32>, length: usize) -> bool {
         let (state, length) = (&self.data().vector_appends, length as u64);
         if let Some(has_rest) = thread.and_then(|it| state.lock().continue_call(it, length)) {
             return has_rest;
         }
-        let total = vector_write_length(thread).await;
+        let call = vector_write_length(thread).await;
         let mut state = state.lock();
-        state.is_used = state.is_used.max(Some(total.is_some()));
-        let call = thread.zip(total);
-        call.is_some_and(|(thread, total)| state.expect(thread, total.saturating_sub(length)))
+        state.is_used = state
+            .is_used
+            .max(Some(matches!(call, Some(VectorWrite::Length(_)))));
+        thread.zip(call).is_some_and(|(thread, call)| match call {
+            VectorWrite::Length(total) => state.expect(thread, total.saturating_sub(length)),
+            // Expecting a part that never comes only delays other clients.
+            VectorWrite::Unknown => true,
+        })
     }
 
     /// Follows an append that has failed, and so has ended its call.
