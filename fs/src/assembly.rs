@@ -48,6 +48,7 @@ use crate::locks::LockManager;
 
 use crate::session::callers::Callers;
 use crate::session::eviction::Eviction;
+use crate::session::lock_holders::LockHolders;
 use crate::session::lock_table::Locks;
 use crate::session::losses::Losses;
 use crate::session::release_queue::{DueReleases, ReleaseQueue};
@@ -222,7 +223,7 @@ pub(crate) struct Metadata {
 }
 
 impl Metadata {
-    pub(crate) fn new(base: &Base) -> Self {
+    pub(crate) fn new(base: &Base, mask: NodeMask) -> Self {
         let (leases, inodes, clock) = (&base.leases, &base.inodes, &base.clock);
         let invalidator = Invalidator::new(inodes, clock, &base.runtime, base.tasks.supervisor());
         let overlays = Overlays::new(inodes);
@@ -241,7 +242,11 @@ impl Metadata {
             &base.runtime,
         );
         let replies = PendingReplies::new(inodes, &invalidator, &entries, &fences, clock);
-        let requests = Requests::new(&base.queue, &base.sessions, &base.callers);
+        let holders = LockHolders {
+            locks: base.locks.clone(),
+            shown_number: Box::new(move |id| mask.toggle(id)),
+        };
+        let requests = Requests::new(&base.queue, &base.sessions, &base.callers, holders);
         let own_changes = OwnChanges::new(
             leases,
             &base.sessions,

@@ -55,13 +55,8 @@ impl LockManager {
     /// Does what `msync` does for each file to which the former holders of locks on `file` have stored. The caller holds its turn.
     pub(super) async fn write_stores_back(&self, file: &LockedFile<'_>) {
         let processes = file.with(|state| std::mem::take(&mut state.unlockers));
-        let may_have_stores = || {
-            self.handles
-                .open_files()
-                .iter()
-                .any(|it| it.may_be_mapped())
-        };
-        if processes.is_empty() || self.locks.is_lost(file.id) || !may_have_stores() {
+        if processes.is_empty() || self.locks.is_lost(file.id) || !self.handles.may_have_mappings()
+        {
             return;
         }
         for process in processes {

@@ -112,8 +112,8 @@ impl Callers {
     }
 
     /// The guards refuse new calls after a failed lookup. Accepted changes must still reach the OM, under the bare uid.
-    async fn known_name(&self, caller: &Caller) -> Option<Arc<str>> {
-        self.account(caller.uid).await.unwrap_or_default()
+    async fn known_name(&self, uid: u32) -> Option<Arc<str>> {
+        self.account(uid).await.unwrap_or_default()
     }
 
     /// Returns the caller's client in `cache`. `create` gets `None` for the mount's own user.
@@ -129,7 +129,7 @@ impl Callers {
         if let Some(client) = cached(true) {
             return client;
         }
-        let name = self.known_name(caller).await;
+        let name = self.known_name(caller.uid).await;
         let has_account = name.is_some();
         if let Some(client) = cached(has_account) {
             return client;
@@ -141,17 +141,26 @@ impl Callers {
 
     /// Returns the name of the caller, unless the mount acts for it as its own user.
     pub(crate) async fn other_user(&self, caller: &Caller) -> Option<Arc<str>> {
+        self.other_user_of(caller.uid).await
+    }
+
+    async fn other_user_of(&self, uid: u32) -> Option<Arc<str>> {
         let config = self.client.config();
-        if config.is_single_user || caller.uid == config.caller.uid {
+        if config.is_single_user || uid == config.caller.uid {
             return None;
         }
-        let name = self.known_name(caller).await;
-        Some(name.unwrap_or_else(|| caller.uid.to_string().into()))
+        let name = self.known_name(uid).await;
+        Some(name.unwrap_or_else(|| uid.to_string().into()))
     }
 
     /// Returns the user in whose name the mount acts for the caller.
     pub(crate) async fn user(&self, caller: &Caller) -> Arc<str> {
-        let other = self.other_user(caller).await;
+        self.user_of(caller.uid).await
+    }
+
+    /// Like [`Self::user`], for a uid.
+    pub(crate) async fn user_of(&self, uid: u32) -> Arc<str> {
+        let other = self.other_user_of(uid).await;
         other.unwrap_or_else(|| self.client.config().caller.user.as_str().into())
     }
 
@@ -178,7 +187,7 @@ impl Callers {
         if gids.iter().all(|gid| *gid == caller.gid) {
             return None;
         }
-        let name = self.known_name(caller).await;
+        let name = self.known_name(caller.uid).await;
         let identity = self.identity(caller, name, gids).await;
         Some(self.of(caller).namespace_of(identity))
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod callers;
 pub(crate) mod eviction;
+pub(crate) mod lock_holders;
 pub(crate) mod lock_table;
 pub(crate) mod losses;
 pub(crate) mod release_queue;

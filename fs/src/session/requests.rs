@@ -1,5 +1,6 @@
 //! Requests to the OM that must not overtake queued changes or renames.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use crate::cache::inode::Inode;
 use crate::errno::{FsError, Result};
 use crate::host::caller::Caller;
 use crate::session::callers::Callers;
+use crate::session::lock_holders::LockHolders;
 use crate::session::sessions::Sessions;
 use crate::wire::{InodeRef, InodeRow};
 use crate::write_back_queue::WriteBackQueue;
@@ -25,6 +27,7 @@ pub(crate) struct Requests {
     queue: Arc<WriteBackQueue>,
     sessions: Arc<Sessions>,
     callers: Arc<Callers>,
+    pub(crate) holders: LockHolders,
 }
 
 #[boxed_async]
@@ -33,12 +36,14 @@ impl Requests {
         queue: &Arc<WriteBackQueue>,
         sessions: &Arc<Sessions>,
         callers: &Arc<Callers>,
+        holders: LockHolders,
     ) -> Arc<Self> {
         Arc::new(Self {
             renaming: tokio::sync::RwLock::default(),
             queue: queue.clone(),
             sessions: sessions.clone(),
             callers: callers.clone(),
+            holders,
         })
     }
 
@@ -58,9 +63,31 @@ impl Requests {
             // The OM refuses the changes of an evicted session.
             self.sessions.ensure_open().await?;
             self.queue.drain().await?;
+            self.refuse_lost_holder(caller).await?;
             self.callers.call_as(caller, call).await
         })
         .await
+    }
+
+    /// Fails with EIO if the caller works under a lost lock. Must follow the waits of a change, which may have outlasted the
+    /// session of that lock: the OM would accept the change under the next session.
+    pub(crate) async fn refuse_lost_holder(&self, caller: &Caller) -> Result<()> {
+        let lost = self.holders.lost();
+        match !lost.is_empty() && self.holders.includes(lost, caller).await {
+            true => Err(Errno::EIO.into()),
+            false => Ok(()),
+        }
+    }
+
+    /// Fails with EIO if the user that has opened `file` holds a lost lock. The write-back of a mapping names no process.
+    pub(crate) async fn refuse_stores_under_lost_lock(&self, file: &FileHandle) -> Result<()> {
+        for uid in BTreeSet::from_iter(self.holders.lost().iter().map(|it| it.uid)) {
+            let user = self.callers.user_of(uid).await;
+            if file.user.get().is_none_or(|it| *it == user) {
+                return Err(Errno::EIO.into());
+            }
+        }
+        Ok(())
     }
 
     /// Returns the session that a change through `file` must name, so that a later eviction fences it. Fails with EIO

@@ -21,6 +21,7 @@ use self::fakes::{FakeKernel, FakeOm};
 use crate::assembly::{Base, Metadata};
 use crate::cache::inode::Inode;
 use crate::host::caller::Caller;
+use crate::kernel::NodeMask;
 use crate::ledger::Ledger;
 use crate::session::release_queue::DueReleases;
 use crate::settings::Settings;
@@ -82,7 +83,7 @@ impl Fixture {
         let (base, due_releases) = Base::connect(client, settings, clock.clone(), clock.clone())
             .await
             .unwrap();
-        let metadata = Metadata::new(&base);
+        let metadata = Metadata::new(&base, NodeMask::default());
         metadata.invalidator.set_kernel(kernel.clone());
         base.leases.renewed(LEASE);
         base.quotas.learn(BUCKET, QuotaMode::Unlimited, None, 0);

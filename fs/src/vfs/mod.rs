@@ -153,7 +153,7 @@ impl Vfs {
         disk_cache: Option<Arc<DiskCache>>,
         mask: NodeMask,
     ) -> (Self, Arc<LeaseRenewer>) {
-        let metadata = Metadata::new(&base);
+        let metadata = Metadata::new(&base, mask);
         let data = DataPath::new(&base, &metadata);
         let lock_manager = lock_manager(mask, &base, &metadata, &data);
         let renewer = spawn_tasks(&base, &metadata, &data, &lock_manager, due);

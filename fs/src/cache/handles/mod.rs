@@ -167,6 +167,13 @@ impl HandleTable {
         !self.handles.is_empty()
     }
 
+    /// Whether any open file may have a mapping that can store to it.
+    pub(crate) fn may_have_mappings(&self) -> bool {
+        let is_mapped =
+            |it: &Handle| matches!(it, Handle::File(file) if file.inode.may_be_mapped());
+        self.handles.iter().any(|it| is_mapped(it.value()))
+    }
+
     /// Returns the file of each handle.
     pub(crate) fn open_files(&self) -> Vec<Arc<Inode>> {
         let files = self.handles.iter().filter_map(|it| match it.value() {

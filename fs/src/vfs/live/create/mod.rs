@@ -245,7 +245,10 @@ impl Creator {
         };
         let created = match trailing.transpose() {
             Some(created) => created,
-            None => self.callers.call_as(caller, alone).await,
+            None => match self.requests.refuse_lost_holder(caller).await {
+                Ok(()) => self.callers.call_as(caller, alone).await,
+                Err(error) => Err(error),
+            },
         };
         change.record_outcome(&created);
         if let Ok(created) = &created

@@ -107,6 +107,10 @@ impl FileIo {
     pub(super) async fn write(&self, caller: &Caller, write: Write, data: Bytes) -> Result<()> {
         let file = self.writer.writable(write)?;
         let inode = &file.inode;
+        if write.from_mapping {
+            let checked = self.requests.refuse_stores_under_lost_lock(&file).await;
+            checked.inspect_err(|_| self.writer.note_refusal(&file, write))?;
+        }
         if write.kill_privileges {
             self.attributes.kill_privileges(caller, inode).await?;
         } else if file.direct {

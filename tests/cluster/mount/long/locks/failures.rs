@@ -1,14 +1,18 @@
 //! Locks while a mount or the OM is killed or stopped.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use ozone_tests::cluster::{EVICTION_TIMEOUT, Paused, SecondMount};
 use ozone_tests::content::write_durably;
-use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons};
+use ozone_tests::network::HUB;
+use ozone_tests::{Cluster, ClusterOptions, Daemon, DaemonOptions, Daemons, metrics};
 
 use crate::locks::program::{Program, wait_until};
 use crate::locks::{KINDS, TwoMounts, await_lock_delegation, open_durable};
+use crate::long::stalls::{Site, WRITER};
 
 /// The last renewal of a mount is at most this much older than its pause.
 const LEASE: Duration = Duration::from_secs(1);
@@ -113,6 +117,43 @@ fn a_job_that_has_lost_its_lock_changes_no_other_file() {
         job.eval("os.close(fd)");
     }
     wait_until("the locks have ended", || holder.eval(&save("new")) == "ok");
+}
+
+#[test]
+fn a_job_of_an_ordinary_user_that_has_lost_its_lock_stores_to_no_mapping() {
+    let two = start();
+    let [next, holder] = two.open("lock", [0, 1]);
+    let sums = two.buckets.each_ref().map(|it| it.join("sum"));
+    write_durably(&sums[0], b"100").unwrap();
+    std::fs::set_permissions(&sums[0], Permissions::from_mode(0o666)).unwrap();
+    holder.run(&format!("os.chdir({:?})", two.buckets[1]));
+    holder.run("os.chmod('.', 0o755) or os.seteuid(65534)");
+    holder.run("lock('fcntl', 'write') or map_file(os.open('sum', os.O_RDWR))");
+    let paused = Paused::new(two.second.pid());
+    next.run("lock('fcntl', 'write', wait=True)");
+    drop(paused);
+    assert_eq!(holder.eval("store(2, '1') or mapped.flush()"), "EIO");
+    assert_eq!(std::fs::read(&sums[0]).unwrap(), b"100");
+}
+
+#[test]
+fn a_change_that_waits_through_the_loss_of_its_lock_fails() {
+    let site = Site::start();
+    let there = site.second.path().join("vol/fso");
+    std::fs::create_dir(there.join("own")).unwrap();
+    let holder = open_durable(&there.join("lock"));
+    holder.run("lock('fcntl', 'write')");
+    write_durably(&site.here("fso/sum"), b"100").unwrap();
+    metrics::await_delegation(site.cluster.http_port(Daemon::Om), &there.join("own"));
+    holder.run(&format!("os.chdir({there:?}) or os.stat('sum') and None"));
+    site.network.set_linked(WRITER, HUB, false);
+    // The removal waits for the new directory to be sent.
+    holder.send("os.mkdir('own/new') or os.unlink('sum')");
+    let next = Program::open(&site.here("fso/lock"));
+    next.run("lock('fcntl', 'write', wait=True)");
+    site.network.set_linked(WRITER, HUB, true);
+    assert_eq!(holder.reply(), "EIO");
+    assert!(site.here("fso/sum").exists());
 }
 
 #[test]
