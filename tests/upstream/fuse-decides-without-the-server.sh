@@ -6,7 +6,7 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 timeout 60 python3 -B - <<'PYTHON'
-import contextlib, fcntl, os, select, struct, subprocess, sys, time
+import contextlib, ctypes, fcntl, os, select, struct, subprocess, sys, time
 from minimal_fuse import GETATTR, LOOKUP, OPEN, READ, WRITE, Filesystem, libc
 
 RENAME, SETLKW, POSIX_LOCKS, FLOCK_LOCKS = 12, 33, 1 << 1, 1 << 10
@@ -49,7 +49,10 @@ def sendfile_splice_and_copy_file_range_stop_at_the_old_size(fs, file):
     fs.content += b"b"
     fs.invalidate()
     _, pipe = os.pipe()
-    counts = os.sendfile(pipe, file, 4096, 1), os.splice(file, pipe, 1, 4096), os.copy_file_range(file, file, 1, 4096, 0)
+    # Some builds of Python lack os.copy_file_range.
+    source, target = (ctypes.byref(ctypes.c_int64(offset)) for offset in (4096, 0))
+    copied = ctypes.CDLL(None).copy_file_range(file, source, file, target, ctypes.c_size_t(1), 0)
+    counts = os.sendfile(pipe, file, 4096, 1), os.splice(file, pipe, 1, 4096), copied
     return counts == (0, 0, 0) and os.pread(file, 1, 4096) == b"b"
 
 @case
