@@ -1,6 +1,6 @@
 //! The rules of the protocol. Each can be switched off, to show the fault that it prevents.
 
-/// The rules, in the order of docs/design/caching.md.
+/// The rules of the protocol that docs/design/caching.md describes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rule {
     /// The leader applies a change only after all other holders have acknowledged its invalidation.
