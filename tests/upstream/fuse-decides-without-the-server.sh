@@ -63,7 +63,9 @@ def syncfs_succeeds_without_a_request(fs, file):
 
 @case
 def rwf_append_looks_like_a_write_at_an_offset(fs, file):
-    os.pwritev(file, [b"x"], 0, os.RWF_APPEND)
+    # Some builds of Python lack RWF_APPEND and the flags of os.pwritev.
+    vector = struct.pack("PN", ctypes.cast(b"x", ctypes.c_void_p).value, 1)
+    assert ctypes.CDLL(None).pwritev2(file, vector, 1, ctypes.c_int64(0), 0x10) == 1
     os.pwrite(file, b"x", 4096)
     return fs.writes[0] == fs.writes[1]
 
