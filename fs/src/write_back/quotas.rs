@@ -1,4 +1,4 @@
-//! The quota that this mount may spend on buffered changes, by bucket and scope (docs/guide/quotas.md).
+//! The quota that this mount may spend on buffered changes, by bucket and scope (docs/design/metadata.md).
 //!
 //! The OM has reserved this *credit* for the mount's session, so it cannot refuse an acknowledged change. A call
 //! without enough credit goes to the OM, and gets its answer.

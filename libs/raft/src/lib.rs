@@ -12,7 +12,7 @@
 //! The OMs and the SCMs each form a *service*: a group whose members know each other by configured addresses.
 //! [`Group::maintain`] keeps its membership and verifies its replicas, and a [`Tenure`] bounds the leader's soft state.
 //!
-//! Only this crate depends on openraft; `docs/design/raft.md.10.md` explains the choice of version.
+//! Only this crate depends on openraft; `docs/design/raft.md` explains the choice of version.
 
 mod apply;
 mod checkpoint;

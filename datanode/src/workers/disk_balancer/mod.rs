@@ -1,5 +1,5 @@
 //! Moves containers between the disks of this datanode, to drain one, to balance those of a class, or to return a container to
-//! its class (docs/guide/redundancy.md).
+//! its class (docs/operations/hosts.md).
 
 mod plan;
 

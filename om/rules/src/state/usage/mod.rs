@@ -1,4 +1,4 @@
-//! The usage of every directory and bucket, including all that lies below it (docs/guide/quotas.md).
+//! The usage of every directory and bucket, including all that lies below it (docs/design/metadata.md).
 //!
 //! An operation records its changes by directory. When it has succeeded, [`settle`] adds them to all ancestors and
 //! checks their quotas, so only the net effect counts: replacing a key in a full bucket is allowed.

@@ -1,4 +1,4 @@
-//! The usage of each user and group in a bucket (docs/guide/quotas.md).
+//! The usage of each user and group in a bucket (docs/design/metadata.md).
 //!
 //! One row counts the inodes that have one owner and one group. The changes follow from the inode rows that an operation
 //! has written, so no operation can forget them.

@@ -1,5 +1,5 @@
 //! The *scope* of an inode is the nearest directory with a quota, or else its bucket. A mount reserves quota in a
-//! scope, and pays from it for the inodes that it knows to lie there (docs/guide/quotas.md).
+//! scope, and pays from it for the inodes that it knows to lie there (docs/design/metadata.md).
 //!
 //! Invariant: no inode leaves a scope that has a reservation. Each change of a scope begins a new epoch of the bucket,
 //! which a mount learns with its next reservation.

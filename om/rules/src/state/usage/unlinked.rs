@@ -1,4 +1,4 @@
-//! The quota that orphans take while a mount holds them (docs/guide/quotas.md).
+//! The quota that orphans take while a mount holds them (docs/design/metadata.md).
 //!
 //! They have counters of their own, because they outlast the directories of their names. Each orphan records its
 //! *charge*. The counters follow from the orphans that an operation has written, so no operation can forget them.
