@@ -39,7 +39,6 @@ pub use namespace::Namespace;
 pub use objects::Objects;
 pub use ofs::Ofs;
 pub use om::{CallWatcher, Claims, Directories, DirectoryStore, PendingCall};
-pub use ozone_proto::QUOTA_RECALLS_VERSION;
 /// The request and response types of [`Namespace`].
 pub use ozone_proto::namespace as proto;
 

@@ -20,9 +20,8 @@ use ozone_proto::namespace::{
     StatFsResponse, UnlinkRequest, UnlinkResponse,
 };
 use ozone_proto::namespace::{
-    DelegateDirectoryRequest, DelegateDirectoryResponse, DelegateLocksRequest, GetUsageRequest,
-    LockResponse, QueryLockRequest, QuotaMode, ReserveQuotaRequest, ReserveQuotaResponse,
-    SetLocksRequest,
+    DelegateDirectoryRequest, DelegateDirectoryResponse, GetUsageRequest, LockResponse,
+    QueryLockRequest, QuotaMode, ReserveQuotaRequest, ReserveQuotaResponse, SetLocksRequest,
 };
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body as Request;
@@ -112,17 +111,6 @@ impl Namespace {
     /// Tests or waits for a lock without taking it.
     pub async fn query_lock(&self, request: QueryLockRequest) -> Result<LockResponse> {
         call!(self.om, QueryLock, request)
-    }
-
-    /// Returns the right to grant the locks of a bucket in memory, which a mount of release 0.5.0 has taken.
-    pub async fn return_bucket_locks(&self, session: u64, bucket_id: u64) -> Result<LockResponse> {
-        let request = DelegateLocksRequest {
-            session,
-            bucket_id,
-            acquire: false,
-            contended: false,
-        };
-        call!(self.om, DelegateLocks, request)
     }
 
     /// Looks up a name in a directory.

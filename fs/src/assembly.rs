@@ -515,7 +515,6 @@ pub(crate) fn spawn_tasks(
         &metadata.local_opens,
         &data.flusher,
         stalls,
-        &reservations,
         lock_manager,
         &base.clock,
         &base.tasks,

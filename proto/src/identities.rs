@@ -5,7 +5,7 @@ use crate::identity::holder::Kind;
 use crate::om::CreateS3KeyRequest;
 
 impl CreateS3KeyRequest {
-    /// Whether the request has a field that release 0.5.0 would ignore.
+    /// Whether the request asks for more than an unnamed, random key that never expires.
     pub fn has_details(&self) -> bool {
         self.valid_seconds.is_some()
             || [&self.name, &self.given_id, &self.given_secret]

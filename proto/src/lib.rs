@@ -136,11 +136,9 @@ pub use request_shape::RequestShape;
 pub const OWN_ROLE: &str = "self";
 
 /// Version of the protocol between clients and the OM. An OM serves newer clients too, except for unknown requests.
-pub const CLIENT_VERSION: u32 = 9;
-/// From this version on, the OM recalls all buffered changes before a new quota, and a `Recall` can name a reservation.
-pub const QUOTA_RECALLS_VERSION: u32 = 9;
-/// The oldest version that the OM serves over gRPC: that of release 0.5.0.
-pub const OLDEST_CLIENT_VERSION: u32 = 8;
+pub const CLIENT_VERSION: u32 = 10;
+/// The oldest version that the OM serves over gRPC: that of release 0.6.0.
+pub const OLDEST_CLIENT_VERSION: u32 = 9;
 
 /// A fencing token that no stamp voids. Its change has no quota reserved.
 pub const UNFENCED: u64 = u64::MAX;

@@ -7,7 +7,7 @@ use dashmap::DashSet;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt, stream};
-use ozone_client::{ClientError, QUOTA_RECALLS_VERSION, Session};
+use ozone_client::{ClientError, Session};
 use ozone_common::clock::Clock;
 use ozone_macros::boxed_async;
 use parking_lot::Mutex;
@@ -23,13 +23,12 @@ use crate::cache::write_buffer::Commit;
 use crate::coherence::stalls::{StallReporter, Unflushed};
 use crate::data::background::with_permit;
 use crate::data::flush::{FLUSH_CONCURRENCY, Flusher};
-use crate::data::reservations::Reservations;
 use crate::kernel::pending_replies::PendingReplies;
 use crate::ledger::{Kind, Record};
 use crate::locks::LockManager;
 use crate::session::sessions::Sessions;
 use crate::session::tasks::Tasks;
-use crate::wire::{Recall, RenewLeasesResponse, ReturnDelegationRequest, UnsentFile, UnsentFiles};
+use crate::wire::{Recall, ReturnDelegationRequest, UnsentFile, UnsentFiles};
 use crate::write_back::local_opens::LocalOpens;
 use crate::write_back::quotas::Quotas;
 use crate::write_back::write_delegation::WriteDelegations;
@@ -64,12 +63,10 @@ pub(crate) struct Recalls {
     queue: Arc<WriteBackQueue>,
     sessions: Arc<Sessions>,
     quotas: Arc<Quotas>,
-
     delegations: Arc<WriteDelegations>,
     local_opens: Arc<LocalOpens>,
     flusher: Arc<Flusher>,
     stalls: StallReporter,
-    reservations: Arc<Reservations>,
     lock_manager: Arc<LockManager>,
     clock: Arc<dyn Clock>,
     tasks: Tasks,
@@ -85,12 +82,10 @@ impl Recalls {
         queue: &Arc<WriteBackQueue>,
         sessions: &Arc<Sessions>,
         quotas: &Arc<Quotas>,
-
         delegations: &Arc<WriteDelegations>,
         local_opens: &Arc<LocalOpens>,
         flusher: &Arc<Flusher>,
         stalls: StallReporter,
-        reservations: &Arc<Reservations>,
         lock_manager: &Arc<LockManager>,
         clock: &Arc<dyn Clock>,
         tasks: &Tasks,
@@ -103,12 +98,10 @@ impl Recalls {
             queue: queue.clone(),
             sessions: sessions.clone(),
             quotas: quotas.clone(),
-
             delegations: delegations.clone(),
             local_opens: local_opens.clone(),
             flusher: flusher.clone(),
             stalls,
-            reservations: reservations.clone(),
             lock_manager: lock_manager.clone(),
             clock: clock.clone(),
             tasks: tasks.clone(),
@@ -398,18 +391,5 @@ impl Recalls {
             tracing::warn!(%error, "directory delegations returned, but open files could not be reported");
         }
         self.replies.settle(directories).await;
-    }
-
-    /// Handles the notices of new quotas in a reply. Only an OM of release 0.5.0 has not recalled the buffered changes
-    /// before, and relies on the acknowledgement instead.
-    pub(super) async fn handle_quota_notices(&self, reply: &RenewLeasesResponse) {
-        for notice in reply.invalidations.iter().filter(|change| change.quota) {
-            self.quotas.forget(Some(notice.object_id));
-            if reply.protocol < QUOTA_RECALLS_VERSION
-                && let Err(error) = self.reservations.flush_bucket(notice.object_id).await
-            {
-                tracing::warn!(%error, "cannot send buffered changes before a quota is set");
-            }
-        }
     }
 }

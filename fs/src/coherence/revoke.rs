@@ -99,10 +99,7 @@ impl Revoker {
     /// Invalidates the names and attributes that `changes` affect. Can be cancelled and repeated.
     pub(crate) async fn invalidate(&self, changes: &[Change]) -> Verdict {
         let mut plan = Plan::default();
-        for change in changes
-            .iter()
-            .filter(|change| !change.recall_locks && !change.unlinked)
-        {
+        for change in changes.iter().filter(|change| !change.unlinked) {
             if change.joined {
                 self.plan_own_changes(change.object_id, &mut plan);
             } else if change.name.is_empty() {

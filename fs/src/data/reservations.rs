@@ -87,7 +87,7 @@ impl Reservations {
     }
 
     /// Sends all changes of the bucket that were buffered before the call.
-    pub(crate) async fn flush_bucket(&self, bucket: u64) -> Result<()> {
+    async fn flush_bucket(&self, bucket: u64) -> Result<()> {
         self.dirty.drain_admitted();
         let mut files: Vec<_> = self.dirty.files().collect();
         files.retain(|file| file.parent().bucket_id == bucket && file.has_unqueued_data());

@@ -59,8 +59,7 @@ pub(crate) enum Kind {
     Effect = 30,
     /// The locks on a file whose lock delegation the session may hold too, by its inode number.
     Locks = 31,
-    /// A lock delegation that a server of release 0.5.0 may have taken, by bucket.
-    LockDelegation = 32,
+    // Release 0.5.0 has used 32.
     /// A recall that the OM does not repeat.
     Recall = 33,
     /// A page of listed names.

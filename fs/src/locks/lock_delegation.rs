@@ -5,10 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ozone_client::ClientError;
 use tokio::sync::Notify;
 
-use crate::ledger::Kind;
 use crate::locks::{LockManager, Purpose};
 use crate::session::lock_table::{Delegation, LockedFile, Table};
 use crate::wire::DelegatedLocks;
@@ -73,32 +71,6 @@ impl LockManager {
             if bucket.is_some() {
                 self.begin_delegation(&mut self.locks.table.lock(), &file, Origin::Inherited);
             }
-        }
-        for (bucket, ()) in self.locks.ledger().all::<()>(Kind::LockDelegation) {
-            let this = self.clone();
-            self.tasks.spawn("lock-delegation", async move {
-                this.return_bucket(bucket).await;
-                this.locks.ledger().remove(Kind::LockDelegation, bucket);
-            });
-        }
-    }
-
-    /// Returns the delegation of a whole bucket, which a server of release 0.5.0 has taken.
-    async fn return_bucket(self: &Arc<Self>, bucket: u64) {
-        let (session, mut open) = (self.sessions.current(), self.inodes.open());
-        open.retain(|inode| inode.parent().bucket_id == bucket);
-        self.await_inherited_stores(open).await;
-        let files = self.locks.table.lock().files_in(bucket);
-        for id in files {
-            self.sync_locks(&self.locks.file(id, Some(bucket))).await;
-        }
-        while session.check().is_ok() {
-            let namespace = self.sessions.namespace();
-            match namespace.return_bucket_locks(session.id(), bucket).await {
-                Ok(_) | Err(ClientError::SessionExpired) => return,
-                Err(error) => tracing::debug!(bucket, %error, "cannot return a lock delegation"),
-            }
-            self.clock.sleep(RETRY_DELAY).await;
         }
     }
 

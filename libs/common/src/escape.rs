@@ -1,4 +1,4 @@
-//! Reversible spellings for the names that an interface cannot carry (docs/guide/consistency.md).
+//! Reversible spellings for the names that an interface cannot carry.
 //!
 //! A listing that left such names out would let a copy succeed without them. Each escape contains [`MARK`], and a name that
 //! already looks like an escape is escaped itself, so two names never share a spelling. All other names stay as they are.
@@ -6,8 +6,9 @@
 use std::borrow::Cow;
 
 /// U+241B, the symbol for escape. Unlike `%` and `\`, it is in no ordinary name, and means nothing in a URL or a shell.
-const MARK: &str = "␛";
-/// Follows the name of an object that has a directory of the same name beside it.
+pub const MARK: &str = "␛";
+/// Follows the name of an object that has a directory of the same name beside it. Alone, it names the content of the key that
+/// ends with the slash of its directory.
 const FILE_SUFFIX: &str = "␛file";
 /// Hadoop's client refuses a colon, and `java.net.URI` replaces these two spaces with others.
 const NOT_IN_HADOOP: [char; 3] = [':', '\u{2000}', '\u{2001}'];
@@ -83,12 +84,16 @@ pub struct KeyPart<'a> {
 }
 
 impl<'a> KeyPart<'a> {
+    /// The content of a key that ends with a slash, which a mount shows inside the directory of that key.
+    pub const MARKER: Self = Self {
+        text: b"",
+        is_shadowed: true,
+    };
+
     /// Returns the part for which a mount shows the entry `name`.
     pub fn of_entry(name: &'a [u8]) -> Self {
         let part = |text, is_shadowed| Self { text, is_shadowed };
-        if let Some(text) = name.strip_suffix(FILE_SUFFIX.as_bytes())
-            && !text.is_empty()
-        {
+        if let Some(text) = name.strip_suffix(FILE_SUFFIX.as_bytes()) {
             return part(text, true);
         }
         let text = name.strip_suffix(MARK.as_bytes());
@@ -118,8 +123,7 @@ impl<'a> KeyPart<'a> {
         while let Some(shorter) = text.strip_suffix(MARK.as_bytes()) {
             text = shorter;
         }
-        matches!(text, b"" | b"." | b"..")
-            || (text.len() > FILE_SUFFIX.len() && text.ends_with(FILE_SUFFIX.as_bytes()))
+        matches!(text, b"" | b"." | b"..") || text.ends_with(FILE_SUFFIX.as_bytes())
     }
 }
 
@@ -176,8 +180,7 @@ mod tests {
     #[test]
     fn each_part_of_a_key_comes_back_from_its_entry() {
         for text in names(&[MARK.as_bytes(), b"file", b".", b"a"]) {
-            // An object cannot have an empty last part: such a key is the marker of a directory.
-            for is_shadowed in [false, !text.is_empty()] {
+            for is_shadowed in [false, true] {
                 let part = KeyPart {
                     text: &text,
                     is_shadowed,

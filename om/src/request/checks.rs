@@ -60,14 +60,14 @@ pub(crate) async fn check_hadoop_client(body: &Body, leader: &Leader) -> Result<
     Err(OmError::refused(Status::NotSupportedOperation, message))
 }
 
-/// Refuses a gRPC client from before release 0.5.0. It would take authenticated ciphertext for AES-CTR, and its mount
-/// would return no delegation.
+/// Refuses a gRPC client from before release 0.6.0. Its mount would not answer the recalls of quota and locks, and a copy onto
+/// itself by its gateway could undo the writes of a mount.
 pub(crate) fn check_release(request: &OmRequest) -> Result<()> {
     if request.version.is_none_or(|it| it >= OLDEST_CLIENT_VERSION) {
         return Ok(());
     }
     let message = format!(
-        "the client has protocol {}, but this OM needs {OLDEST_CLIENT_VERSION}: upgrade the client to release 0.5.0 or later",
+        "the client has protocol {}, but this OM needs {OLDEST_CLIENT_VERSION}: upgrade the client to release 0.6.0 or later",
         request.version()
     );
     Err(OmError::refused(Status::NotSupportedOperation, message))

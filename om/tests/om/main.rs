@@ -48,7 +48,6 @@ mod support;
 mod temporary_versions;
 mod undelete;
 mod unfinished;
-mod unmarked_copies;
 mod upload_reservations;
 mod versions;
 mod webhooks;

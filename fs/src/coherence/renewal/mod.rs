@@ -214,8 +214,9 @@ impl LeaseRenewer {
         if renewal.invalidate_all {
             with_renewals(&*self.clock, self.recalls.give_up_directories(), renew).await;
         }
-        let quota_notices = self.recalls.handle_quota_notices(renewal);
-        with_renewals(&*self.clock, quota_notices, renew).await;
+        for notice in renewal.invalidations.iter().filter(|change| change.quota) {
+            self.quotas.forget(Some(notice.object_id));
+        }
         if renewal.invalidate_all {
             self.quotas.forget(None);
             // The same leader keeps the delegations of files through a reset.

@@ -118,7 +118,7 @@ impl Invalidator {
     pub(crate) async fn invalidate_changed_pages(self: &Arc<Self>, changes: &[Change]) {
         let applied = changes
             .iter()
-            .filter(|c| !c.recall_locks && !c.revoke && !c.unlinked && c.name.is_empty());
+            .filter(|c| !c.revoke && !c.unlinked && c.name.is_empty());
         let cached = applied.filter_map(|it| Some((self.inodes.peek(it.object_id)?, it.size)));
         let cached = Vec::from_iter(cached);
         let files = cached.iter().map(|(inode, _)| inode.clone());

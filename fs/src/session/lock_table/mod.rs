@@ -238,15 +238,6 @@ impl Table {
         self.files.entry(id).or_default()
     }
 
-    /// The files of a bucket that have an entry.
-    pub(crate) fn files_in(&self, bucket: u64) -> Vec<u64> {
-        let files = self
-            .files
-            .iter()
-            .filter(|(_, file)| file.bucket == Some(bucket));
-        files.map(|(id, _)| *id).collect()
-    }
-
     /// Whether the mount holds the delegation of the file; counts as a use of it.
     pub(crate) fn use_delegation(&mut self, id: u64) -> bool {
         self.file(id).delegation.as_mut().is_some_and(|delegation| {

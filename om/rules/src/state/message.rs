@@ -1,7 +1,6 @@
 //! Reads and builds the envelopes of requests and responses.
 
 use bytes::Bytes;
-use ozone_proto::namespace::RequestFacts;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{OmRequest, OmResponse, Status};
 use prost::Message;
@@ -34,25 +33,6 @@ pub const HADOOP_CLIENT_VERSION: u32 = 3;
 /// Whether the request comes from the Java client, which knows none of our encryption.
 pub fn is_from_hadoop_client(request: &OmRequest) -> bool {
     request.version == Some(HADOOP_CLIENT_VERSION)
-}
-
-/// Whether the client is of release 0.5.0, which commits a copy of data like any upload.
-pub fn has_unmarked_copies(request: &OmRequest) -> bool {
-    request.version == Some(8)
-}
-
-/// Returns the source of the S3 copy that such a gateway serves, as `bucket/key`.
-pub fn unmarked_copy_source(request: &OmRequest) -> Option<String> {
-    let context = request
-        .context
-        .as_ref()
-        .filter(|_| has_unmarked_copies(request))?;
-    let facts = RequestFacts::decode(context.facts.clone()?).ok()?;
-    facts
-        .values
-        .into_iter()
-        .find(|it| it.key == "s3:x-amz-copy-source")?
-        .value
 }
 
 /// Returns the request's identity in the retry cache; `None` for the OM's own requests.

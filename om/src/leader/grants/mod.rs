@@ -393,16 +393,6 @@ impl Grants {
         }
     }
 
-    /// Asks a mount of release 0.5.0 to return the lock delegation of a bucket. Delivery is not guaranteed: callers repeat it.
-    pub fn recall_locks(&self, session: u64, bucket: u64) {
-        let recall = Change {
-            object_id: bucket,
-            recall_locks: true,
-            ..Default::default()
-        };
-        self.notify(session, recall);
-    }
-
     pub(crate) fn held_by(&self, session: u64) -> Held {
         let renewed = self.holder(session).map(|holder| holder.renewed());
         let table = self.table.lock();
@@ -448,13 +438,6 @@ impl Grants {
 
     fn holder(&self, session: u64) -> Option<Arc<LeaseHolder>> {
         self.sessions.get(&session).map(|h| h.value().clone())
-    }
-
-    /// Sends `change` with the session's next renewal, without waiting for an acknowledgement.
-    pub fn notify(&self, session: u64, change: Change) {
-        if let Some(holder) = self.holder(session) {
-            holder.push(vec![change]);
-        }
     }
 
     /// Sends `change` to all sessions, and waits until each has acknowledged it or its lease has expired.

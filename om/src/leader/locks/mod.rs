@@ -15,8 +15,8 @@ use std::time::Duration;
 use ozone_model::LockRules;
 use ozone_proto::ids::{BucketId, ObjectId};
 use ozone_proto::namespace::{
-    DelegateLocksRequest, DelegatedLocks, FileLock, LockOutcome, LockQuery, LockResponse,
-    QueryLockRequest, Recall, SetLocksRequest,
+    DelegatedLocks, FileLock, LockOutcome, LockQuery, LockResponse, QueryLockRequest, Recall,
+    SetLocksRequest,
 };
 use tokio::sync::Notify;
 
@@ -34,7 +34,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 const PRECEDENCE: Duration = Duration::from_millis(50);
 /// How long a test waits for the release that may follow a close.
 const CLOSE_GRACE: Duration = Duration::from_millis(250);
-/// How long a lock request keeps its file and its bucket from being delegated to another session.
+/// How long a lock request keeps its file from being delegated to another session.
 const CONTENTION_WINDOW: Duration = Duration::from_secs(10);
 /// Deadline: how long a test waits for the eviction of a holder.
 const EVICTION_WAIT: Duration = Duration::from_secs(3);
@@ -48,9 +48,9 @@ pub struct Locks {
     woken: Expiring<u64>,
     /// Files of which a descriptor with locks was just closed.
     closing: Expiring<()>,
-    /// By file and by bucket: the session of the last request.
+    /// By file: the session of the last request.
     last_user: Expiring<u64>,
-    /// Files and buckets that must not be delegated.
+    /// Files that must not be delegated.
     contended: Expiring<()>,
 }
 
@@ -83,14 +83,12 @@ impl Locks {
         &self.changed[usize::try_from(file % STRIPES).unwrap_or(0)]
     }
 
-    fn note_use(&self, objects: &[u64], session: u64, now: Duration) {
-        for &id in objects {
-            let last = self.last_user.get(id, now);
-            if last.is_some_and(|(last, _)| last != session) {
-                self.contended.insert(id, (), now);
-            }
-            self.last_user.insert(id, session, now);
+    fn note_use(&self, file: u64, session: u64, now: Duration) {
+        let last = self.last_user.get(file, now);
+        if last.is_some_and(|(last, _)| last != session) {
+            self.contended.insert(file, (), now);
         }
+        self.last_user.insert(file, session, now);
     }
 }
 
@@ -102,11 +100,7 @@ pub(crate) async fn prepare_set(request: &mut SetLocksRequest, leader: &Leader) 
     if request.returns && leader.open_files.keep_alive(request.session, now).is_none() {
         return Err(refuse::session(request.session));
     }
-    locks.note_use(
-        &[request.bucket_id, request.object_id],
-        request.session,
-        now,
-    );
+    locks.note_use(request.object_id, request.session, now);
     request.contended = locks.contended.get(request.object_id, now).is_some();
     if !leader.common_layout().has(Feature::FileLockDelegations) {
         (request.delegate, request.returns) = (false, false);
@@ -123,20 +117,13 @@ pub(crate) async fn prepare_set(request: &mut SetLocksRequest, leader: &Leader) 
     Ok(())
 }
 
-/// Decides whether recent requests of other sessions forbid the delegation.
-pub(crate) fn prepare_delegate(request: &mut DelegateLocksRequest, leader: &Leader) {
-    let (locks, now) = (&leader.locks, leader.now());
-    locks.note_use(&[request.bucket_id], request.session, now);
-    request.contended = locks.contended.get(request.bucket_id, now).is_some();
-}
-
 /// Answers QueryLock within [`POLL_TIMEOUT`]. Fails if the session has ended.
 pub(crate) async fn query(request: &QueryLockRequest, leader: &Leader) -> Result<LockResponse> {
     let (locks, now, file) = (&leader.locks, leader.now(), request.object_id);
     if leader.open_files.keep_alive(request.session, now).is_none() {
         return Err(refuse::session(request.session));
     }
-    locks.note_use(&[request.bucket_id, file], request.session, now);
+    locks.note_use(file, request.session, now);
     match request.query() {
         LockQuery::Closing => {
             locks.closing.insert(file, (), now);
@@ -147,7 +134,6 @@ pub(crate) async fn query(request: &QueryLockRequest, leader: &Leader) -> Result
             wait_until_free(request, until, leader).await
         }
         LockQuery::Wait => {
-            locks.contended.insert(request.bucket_id, (), now);
             locks.contended.insert(file, (), now);
             let response = tokio::select! {
                 biased;
@@ -196,8 +182,6 @@ async fn wait_until_free(
                         ..Default::default()
                     };
                     leader.grants.recall_logged(session, recall);
-                } else {
-                    leader.grants.recall_locks(session, request.bucket_id);
                 }
                 leader.note_rival(session);
                 (reply(LockOutcome::Delegated), began + POLL_TIMEOUT)
@@ -235,7 +219,8 @@ async fn wait_until_free(
 }
 
 enum Blockers {
-    /// Only this session knows the locks of the file or, without one, of the whole bucket.
+    /// Only this session knows the locks of the file or, without one, of the whole bucket. The latter is left from release
+    /// 0.5.0, and ends with its session.
     Delegate(u64, Option<DelegatedLocks>),
     /// The conflicting locks.
     Locks(Vec<FileLock>),

@@ -15,7 +15,7 @@ use crate::access::rights::{Access, Right};
 use crate::error::Result;
 use crate::ops::key::commit::{put, with_content};
 use crate::ops::key::create::{check_path, new_inode};
-use crate::ops::key::{unmarked_copies, writers};
+use crate::ops::key::writers;
 use crate::ops::multipart;
 use crate::ops::operation::{
     ContentAccess, Facts, Inputs, LeaseEffects, Operation, Plan, Prepare, Rights, RowBound, Space,
@@ -86,7 +86,6 @@ impl WriteOperation for CopyKeyRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        unmarked_copies::check_start(self, ctx).await?;
         writers::prepare(&mut self.key_args, ctx).await
     }
 

@@ -11,5 +11,4 @@ pub(crate) mod read;
 pub mod rename;
 mod rename_prefix;
 pub mod tags;
-pub mod unmarked_copies;
 pub(crate) mod writers;

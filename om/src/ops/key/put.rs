@@ -6,7 +6,7 @@ use ozone_proto::om::{KeyArgs, PutKeyRequest, PutKeyResponse, Status};
 
 use super::commit::{create_parents, store_key};
 use super::create::{check_path, new_inode};
-use super::{unmarked_copies, writers};
+use super::writers;
 use crate::access::new_objects;
 use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result, refuse};
@@ -64,7 +64,6 @@ impl WriteOperation for PutKeyRequest {
     }
 
     async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        unmarked_copies::mark(&mut self.key_args, ctx).await?;
         writers::prepare(&mut self.key_args, ctx).await
     }
 

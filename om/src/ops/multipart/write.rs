@@ -8,7 +8,7 @@ use ozone_proto::om::{
 
 use crate::access::rights::{Access, Right};
 use crate::error::Result;
-use crate::ops::key::{unmarked_copies, writers};
+use crate::ops::key::writers;
 use crate::ops::multipart;
 use crate::ops::operation::{
     ContentAccess, Facts, Inputs, Operation, Plan, Prepare, Rights, RowBound, Space, Targets, Verb,
@@ -95,10 +95,6 @@ impl Operation for MultipartCommitUploadPartRequest {
 impl WriteOperation for MultipartCommitUploadPartRequest {
     fn validate(&self) -> Result<()> {
         limits::check_key(&self.key_args)
-    }
-
-    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        unmarked_copies::mark(&mut self.key_args, ctx).await
     }
 
     fn apply(&self, ctx: &mut Apply<'_>) -> Result<Self::Reply> {

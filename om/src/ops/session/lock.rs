@@ -119,8 +119,9 @@ impl Operation for DelegateLocksRequest {
 }
 
 impl WriteOperation for DelegateLocksRequest {
-    async fn prepare(&mut self, ctx: &mut Prepare<'_>) -> Result<()> {
-        locks::prepare_delegate(self, ctx.leader);
+    /// Only the replay of a stored log delegates a whole bucket. A mount of release 0.6.0 may still return one.
+    async fn prepare(&mut self, _: &mut Prepare<'_>) -> Result<()> {
+        self.contended = true;
         Ok(())
     }
 

@@ -71,7 +71,6 @@ fn list(
     }
     Ok(ListChangesResponse {
         changes: page.changes,
-        knows_versions: true,
         next: page.next.unwrap_or_default().into(),
     })
 }

@@ -21,7 +21,6 @@ use crate::error::{OmError, Result, refuse};
 use crate::ops;
 use crate::ops::credentials::users::ANONYMOUS;
 use crate::request::peer::{Peer, Proof, Trust};
-use crate::state::message::unmarked_copy_source;
 
 /// Checks the claimed user against the certificate, replaces the request's ids with verified ones, and records how rights
 /// apply to it. Fails with `PERMISSION_DENIED` on a mismatch.
@@ -58,8 +57,7 @@ async fn settle_caller(
 fn settle_facts(peer: &Peer, is_relayed: bool, request: &mut OmRequest) {
     let are_needed = request
         .leader_context
-        .is_some_and(|it| it.standing.is_some())
-        || unmarked_copy_source(request).is_some();
+        .is_some_and(|it| it.standing.is_some());
     let context = request.context.get_or_insert_default();
     let claimed = context.facts.take();
     if !are_needed {

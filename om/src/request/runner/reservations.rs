@@ -1,9 +1,8 @@
 //! Recalls the quota that mounts have reserved.
 
 use ozone_model::BucketQuota;
-use ozone_proto::QUOTA_RECALLS_VERSION;
 use ozone_proto::ids::BucketId;
-use ozone_proto::namespace::{BucketRow, Change, Recall, ReservationRecall, ReservedScope};
+use ozone_proto::namespace::{BucketRow, Recall, ReservationRecall, ReservedScope};
 
 use crate::error::{Result, unless_refused};
 use crate::request::call::Call;
@@ -26,7 +25,7 @@ impl Runner {
         Ok(())
     }
 
-    /// Names each reservation, because a mount does not know those that a server of release 0.5.0 has left to it.
+    /// Names each reservation, because a mount may not have the reply that grants it yet.
     pub(super) async fn recall_reservations(
         &self,
         call: &Call<'_>,
@@ -53,25 +52,16 @@ impl Runner {
                 if held.upload != 0 || !recall.sessions.contains(&held.session) {
                     continue;
                 }
-                if leader.open_files.protocol(held.session) >= QUOTA_RECALLS_VERSION {
-                    let reservation = Some(ReservedScope {
-                        root: Some(root),
-                        scope: held.directories.first().map_or(root.bucket_id, |id| *id),
-                        only_if_idle,
-                    });
-                    let recall = Recall {
-                        reservation,
-                        ..Default::default()
-                    };
-                    leader.grants.recall_logged(held.session, recall);
-                } else if !only_if_idle {
-                    let notice = Change {
-                        object_id: root.bucket_id,
-                        quota: true,
-                        ..Default::default()
-                    };
-                    leader.grants.notify(held.session, notice);
-                }
+                let reservation = Some(ReservedScope {
+                    root: Some(root),
+                    scope: held.directories.first().map_or(root.bucket_id, |id| *id),
+                    only_if_idle,
+                });
+                let recall = Recall {
+                    reservation,
+                    ..Default::default()
+                };
+                leader.grants.recall_logged(held.session, recall);
             }
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! The OM refuses a client from before release 0.5.0, and serves one of that release.
+//! The OM refuses a client from before release 0.6.0, and serves one of that release.
 
 use ozone_proto::OLDEST_CLIENT_VERSION;
 use ozone_proto::namespace::extent::Source;
@@ -28,7 +28,9 @@ fn a_client_below_the_oldest_supported_protocol_is_refused() {
     let refused = send(OLDEST_CLIENT_VERSION - 1);
     assert_eq!(refused.status(), Status::NotSupportedOperation);
     assert!(
-        refused.message().contains("upgrade the client"),
+        refused
+            .message()
+            .contains("upgrade the client to release 0.6.0"),
         "{refused:?}"
     );
 }
