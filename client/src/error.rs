@@ -102,12 +102,6 @@ pub enum ClientError {
 pub type Result<T, E = ClientError> = std::result::Result<T, E>;
 
 impl ClientError {
-    /// The OMs have a layout from before the previous release.
-    pub fn outdated_oms() -> Self {
-        let message = "the OMs are older than this client supports: upgrade all servers to release 0.5.0, and run its `ozone admin upgrade finalize`";
-        Self::om(Status::NotSupportedOperation, message)
-    }
-
     /// Whether the OM has refused to share extents, so that the caller must copy the data. That includes a source that
     /// changes between the pages of a copy.
     pub fn cannot_share(&self) -> bool {

@@ -35,7 +35,7 @@ messages! {
     HandOver = 2,
     /// To a server: the guard has received a stop signal.
     Stop = 3,
-    /// To a server: the guard's own program can continue the calls that wait for a lock, if the installed one cannot.
+    /// To a server of release 0.6.0, after a rollback: it may pass on the calls that wait for a lock.
     TakesWaiters = 4,
     /// From a server: it has reached the cluster, and waits for `Go`.
     Prepared = 16,

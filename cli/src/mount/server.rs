@@ -4,14 +4,13 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::pin::pin;
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result, bail};
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
-use nix::unistd::setsid;
+use nix::unistd::{getppid, setsid};
 use ozone_client::{Client, ClientConfig};
 use ozone_common::report;
 use ozone_config::Config;
@@ -46,8 +45,6 @@ struct Guard {
     channel: Channel,
     /// Whether a descriptor store keeps the mount without the guard.
     has_store: bool,
-    /// Whether it has sent [`Message::TakesWaiters`].
-    takes_waiters: AtomicBool,
     stops: watch::Sender<u32>,
     handover: Notify,
     /// The FUSE device and the notes, once the mount exists.
@@ -63,7 +60,6 @@ impl Guard {
                 Message::Go => drop(go.take().map(|go| go.send(descriptors))),
                 Message::HandOver => self.handover.notify_one(),
                 Message::Stop => self.stops.send_modify(|count| *count += 1),
-                Message::TakesWaiters => self.takes_waiters.store(true, Ordering::Release),
                 _ => {}
             }
         }
@@ -105,7 +101,6 @@ pub(crate) async fn run(args: MountArgs, config: Config) -> Result<()> {
     let guard = Arc::new(Guard {
         channel,
         has_store: args.descriptor_store.is_some(),
-        takes_waiters: AtomicBool::new(false),
         stops: watch::Sender::new(0),
         handover: Notify::new(),
         mount: OnceLock::new(),
@@ -149,6 +144,7 @@ async fn start_and_serve(
         connect(client, Duration::MAX).await?
     };
     if role == UPGRADE {
+        check_guard_release().await?;
         check_traits(&client, &options)?;
         ozone_fs::check_cluster(&client).await?;
     }
@@ -175,6 +171,22 @@ async fn start_and_serve(
         is_stopping,
     )
     .await
+}
+
+/// Refuses a mount that release 0.5.0 has made, while its server still runs. Only the program of the guard shows that release.
+async fn check_guard_release() -> Result<()> {
+    let asked = tokio::process::Command::new(format!("/proc/{}/exe", getppid()))
+        .arg("--version")
+        .env_remove(SERVER_ENV)
+        .output();
+    if asked
+        .await
+        .is_ok_and(|it| it.stdout.starts_with(b"ozone 0.5."))
+    {
+        let reason = "release 0.5.0 has mounted it, and a live restart needs 0.6.0 or later: unmount it, and mount it again";
+        return Err(MountError::Takeover(reason.to_owned()).into());
+    }
+    Ok(())
 }
 
 /// Refuses a configuration that the ledger would refuse only after the old server has exited.
@@ -342,8 +354,7 @@ async fn serve(
 
 /// Ends the process, and leaves the mount to the next server. Returns only if that is impossible.
 async fn hand_over(mounted: &MountedFs, guard: &Guard) {
-    let passes_waiters = guard.takes_waiters.load(Ordering::Acquire);
-    match mounted.hand_over(passes_waiters).await {
+    match mounted.hand_over().await {
         Ok(()) => {
             guard.channel.tell(Message::HandedOver).await;
             exit_now(ExitCode::SUCCESS)

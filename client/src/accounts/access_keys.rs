@@ -66,11 +66,6 @@ impl Accounts<'_> {
 
     /// Creates a further or a temporary S3 key, and returns it with its secret.
     pub async fn create_s3_key(self, request: CreateS3KeyRequest) -> Result<S3Key> {
-        if request.has_details() {
-            self.0
-                .check_finalized("keys with a name, a given id or a long life")
-                .await?;
-        }
         Ok(call!(self.0, CreateS3Key, CreateS3Key, request)?.key)
     }
 
@@ -89,10 +84,7 @@ impl Accounts<'_> {
             user: user.to_owned(),
             made_for_others: Some(true),
         };
-        let mut keys = call!(self.0, ListS3Keys, ListS3Keys, request)?.keys;
-        // Release 0.5.0 replies with the user's own keys.
-        keys.retain(|it| it.creator.is_some());
-        Ok(keys)
+        Ok(call!(self.0, ListS3Keys, ListS3Keys, request)?.keys)
     }
 
     /// Deletes an S3 key of a user, and with it the temporary keys that it has obtained.

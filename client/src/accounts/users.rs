@@ -17,7 +17,7 @@ use ozone_proto::scm::CertificateList;
 use ozone_proto::settings::Undelete;
 
 use super::Accounts;
-use crate::objects::{AclTarget, KeyName, LAYOUT_OF_0_5, NewBucket, Page, call};
+use crate::objects::{AclTarget, KeyName, NewBucket, Page, call};
 use crate::{ClientError, Result};
 
 /// The rights of a user on the S3 volume. As in S3, everyone with a key may create buckets.
@@ -182,7 +182,7 @@ impl Accounts<'_> {
 
     async fn ensure_own_bucket(self, user: &UserSummary, volume: &str) -> Result<()> {
         let bucket = &user.row.bucket;
-        let is_finalized = self.0.services().await?.layout_version() > LAYOUT_OF_0_5;
+        let is_finalized = self.0.is_finalized().await?;
         let new = NewBucket {
             owner: Some(user.name.clone()),
             settings: Vec::from_iter(is_finalized.then(|| UNDELETE.into())),

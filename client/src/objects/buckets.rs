@@ -10,7 +10,6 @@ use ozone_proto::om::{
 };
 use ozone_proto::settings::BucketSetting;
 
-use super::settings::{STORAGE_TYPES, names_class};
 use super::{Objects, Page, call};
 use crate::{ClientError, Result};
 
@@ -64,11 +63,6 @@ impl Objects {
 
     /// Creates a bucket from a full description, including quotas.
     pub async fn create_bucket_with(&self, bucket_info: BucketInfo) -> Result<()> {
-        if bucket_info.storage_type() == StorageTypeProto::Ssd
-            || bucket_info.settings.iter().any(names_class)
-        {
-            self.check_finalized(STORAGE_TYPES).await?;
-        }
         let request = CreateBucketRequest { bucket_info };
         call!(self, CreateBucketRequest, CreateBucketResponse, request)?;
         Ok(())

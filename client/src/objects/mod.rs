@@ -49,8 +49,8 @@ pub use undelete::{DeletedFilter, DeletedListing, UndeleteChoice};
 pub use upload::Upload;
 pub use versions::VersionsRequest;
 
-/// The layout of the OMs of release 0.5.0.
-pub(crate) const LAYOUT_OF_0_5: u32 = 17;
+/// The first layout of the OMs with imports and undelete. The data of release 0.5.0 has an earlier one until its finalization.
+const LAYOUT_WITH_IMPORTS: u32 = 18;
 
 /// The object interface for one caller. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -182,11 +182,12 @@ impl Objects {
         self.namespace.om().call_until_resolved(body).await
     }
 
-    /// Lists the servers of the cluster. Refuses OMs from before release 0.4.0, which would ignore keys, locks and holds.
+    /// Lists the servers of the cluster. Refuses OMs from before release 0.6.0, which would ignore parts of many requests.
     pub async fn service_list(&self) -> Result<Vec<ServiceInfo>> {
         let response = self.services().await?;
-        if !response.encrypts() {
-            return Err(ClientError::outdated_oms());
+        if response.layout_version.is_none() {
+            let message = "the OMs are older than release 0.6.0, which this client needs: stop the cluster, and upgrade its servers";
+            return Err(ClientError::om(Status::NotSupportedOperation, message));
         }
         Ok(response.service_info)
     }
@@ -196,10 +197,14 @@ impl Objects {
         call!(self, ServiceListRequest, ServiceListResponse, request)
     }
 
-    /// Refuses `features`, a plural, until the upgrade from release 0.5.0 is finalized. A leader of that release would drop the
-    /// fields that it does not know, and carry out the rest of the request.
+    pub(crate) async fn is_finalized(&self) -> Result<bool> {
+        Ok(self.services().await?.layout_version() >= LAYOUT_WITH_IMPORTS)
+    }
+
+    /// Refuses `features`, a plural, until the upgrade from release 0.5.0 is finalized. A job of many requests would otherwise
+    /// stop halfway.
     pub async fn check_finalized(&self, features: &str) -> Result<()> {
-        if self.services().await?.layout_version() > LAYOUT_OF_0_5 {
+        if self.is_finalized().await? {
             return Ok(());
         }
         let text =

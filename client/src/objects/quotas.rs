@@ -8,7 +8,6 @@ use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{BucketArgs, SetBucketPropertyRequest, SetVolumePropertyRequest};
 
-use super::settings::STORAGE_TYPES;
 use super::{KeyName, Objects, call};
 use crate::{ClientError, Result};
 
@@ -35,9 +34,6 @@ impl Objects {
 
     /// Changes a bucket. Returns false if it had the requested owner already.
     pub async fn set_bucket_property(&self, bucket_args: BucketArgs) -> Result<bool> {
-        if bucket_args.storage_type.is_some() {
-            self.check_finalized(STORAGE_TYPES).await?;
-        }
         let request = SetBucketPropertyRequest {
             bucket_args: Some(bucket_args),
         };

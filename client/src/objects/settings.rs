@@ -150,21 +150,6 @@ impl Objects {
     }
 
     async fn send_setting(&self, request: SetBucketSettingRequest) -> Result<()> {
-        if request.value.as_ref().is_some_and(names_class) {
-            self.check_finalized(STORAGE_TYPES).await?;
-        }
         call!(self, SetBucketSetting, SetBucketSetting, request).map(drop)
     }
-}
-
-/// The subject of a refusal.
-pub(super) const STORAGE_TYPES: &str = "storage types";
-
-/// Whether a transition only changes the class of disks.
-pub(super) fn names_class(setting: &BucketSetting) -> bool {
-    let rules = Lifecycle::find(std::slice::from_ref(setting)).map_or(&[][..], |it| &it.rules);
-    let transitions = rules
-        .iter()
-        .flat_map(|it| [it.transition, it.noncurrent_transition]);
-    transitions.flatten().any(|it| it.keeps_redundancy)
 }

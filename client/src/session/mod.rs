@@ -125,12 +125,7 @@ impl Session {
                 ));
             }
         };
-        let session = Self::run(om, &response, sent, expired);
-        if !response.authenticates {
-            session.close().await;
-            return Err(ClientError::outdated_oms());
-        }
-        Ok(session)
+        Ok(Self::run(om, &response, sent, expired))
     }
 
     fn run(

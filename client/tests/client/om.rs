@@ -69,7 +69,7 @@ pub(crate) struct FakeOm {
     pub(crate) follower_of: Mutex<Option<Option<String>>>,
     /// If set, the status of replies, which keep their bodies.
     pub(crate) status: Mutex<Option<i32>>,
-    /// Whether it answers like an OM from before release 0.4.0.
+    /// Whether it answers like an OM from before release 0.6.0.
     pub(crate) is_older: Mutex<bool>,
     pub(crate) expired: Mutex<bool>,
     pub(crate) reannounce: Mutex<bool>,
@@ -216,12 +216,12 @@ impl FakeOm {
         Ok(match body {
             Request::ServiceListRequest(_) => {
                 ResponseBody::ServiceListResponse(ServiceListResponse {
-                    encrypts: (!*self.is_older.lock()).then_some(true),
+                    layout_version: (!*self.is_older.lock()).then_some(18),
                     ..Default::default()
                 })
             }
             Request::OpenSession(_) => ResponseBody::OpenSession(OpenSessionResponse {
-                authenticates: !*self.is_older.lock(),
+                authenticates: true,
                 session: 77,
                 lease_ms: self.lease_ms.load(SeqCst),
             }),

@@ -29,24 +29,13 @@ fn stepping_clock() -> Arc<dyn Clock> {
 }
 
 #[tokio::test]
-async fn a_client_refuses_a_session_of_an_older_layout() {
-    let om = FakeOm::start().await;
-    let client = Client::connect(ClientConfig::new(vec![om.address.clone()]))
-        .await
-        .unwrap();
-    *om.is_older.lock() = true;
-    let error = client.session().await.map(drop).unwrap_err().to_string();
-    assert!(error.contains("upgrade finalize"), "{error}");
-}
-
-#[tokio::test]
 async fn a_client_refuses_an_om_from_before_the_oldest_supported_release() {
     let om = FakeOm::start().await;
     *om.is_older.lock() = true;
     let Err(error) = Client::connect(ClientConfig::new(vec![om.address.clone()])).await else {
         panic!("the client has connected")
     };
-    assert!(error.to_string().contains("release 0.5.0"), "{error}");
+    assert!(error.to_string().contains("release 0.6.0"), "{error}");
 }
 
 #[tokio::test]

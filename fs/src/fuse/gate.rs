@@ -82,21 +82,15 @@ impl Gate {
     }
 
     /// Stops and returns the running requests, if all of them wait for locks. The readers must have stopped.
-    fn freeze(&self, passes_waiters: bool) -> Option<Vec<Vec<u8>>> {
+    fn freeze(&self) -> Option<Vec<Vec<u8>>> {
         let mut is_frozen = self.is_frozen.try_write()?;
         let waiters = self.interrupts.lock_waiters();
-        *is_frozen = (passes_waiters || waiters.is_empty())
-            && waiters.len() == self.running.load(Ordering::Acquire);
+        *is_frozen = waiters.len() == self.running.load(Ordering::Acquire);
         is_frozen.then_some(waiters)
     }
 
     /// Stops all `readers` of the mount at `path` for good. Returns the requests that have no reply.
-    pub(super) async fn close(
-        &self,
-        readers: usize,
-        path: &Path,
-        passes_waiters: bool,
-    ) -> Vec<Vec<u8>> {
+    pub(super) async fn close(&self, readers: usize, path: &Path) -> Vec<Vec<u8>> {
         while self.is_needed() {
             self.state.lock().is_closed = true;
             let (closed, deadline) = (Closed(self), Instant::now() + ATTEMPT);
@@ -108,7 +102,7 @@ impl Gate {
             while Instant::now() < deadline {
                 let stopped = self.state.lock().stopped_readers;
                 if stopped == readers
-                    && let Some(waiters) = self.freeze(passes_waiters)
+                    && let Some(waiters) = self.freeze()
                 {
                     std::mem::forget(closed);
                     return waiters;

@@ -53,7 +53,6 @@ impl Handover {
             self.gate.enable();
         }
         ledger.put(Kind::Protocol, 0, || protocol);
-        ledger.set_format(false);
     }
 
     /// Counts a request for the gate. One from the [`Feed`] waits until its reply can reach the kernel.
@@ -88,20 +87,13 @@ impl Handover {
     }
 
     /// The last step of a server with so many `readers` of the mount at `path`. Its process must then end at once.
-    pub(crate) async fn finish(
-        &self,
-        ledger: &Ledger,
-        readers: usize,
-        path: &Path,
-        passes_waiters: bool,
-    ) {
-        let waiters = self.gate.close(readers, path, passes_waiters).await;
+    pub(crate) async fn finish(&self, ledger: &Ledger, readers: usize, path: &Path) {
+        let waiters = self.gate.close(readers, path).await;
         let ledger = ledger.current();
         if let Some(mut protocol) = ledger
             .get::<Protocol>(Kind::Protocol, 0)
             .filter(|it| !it.has_resend())
         {
-            ledger.set_format(!waiters.is_empty());
             (protocol.is_drained, protocol.lock_waiters) = (waiters.is_empty(), waiters);
             ledger.put(Kind::Protocol, 0, || protocol);
         }

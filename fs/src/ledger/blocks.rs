@@ -31,9 +31,9 @@ const FURTHER_DATA: usize = 8;
 const WATCHDOG: usize = FIRST_DATA + FORMAT.len();
 
 /// Block 0 holds this, and has a tag once a value could not be stored. A change of the layout needs another text.
-const FORMAT: [u8; 16] = *b"ozone ledger 1\n\0";
-/// The text while the ledger has requests that wait for locks. Release 0.5.0 then fails before it can end the mount.
-const FORMAT_WITH_WAITERS: [u8; 16] = *b"ozone ledger 2\n\0";
+const FORMAT: [u8; 16] = *b"ozone ledger 2\n\0";
+/// Release 0.6.0 reads both texts, and mostly writes this one for the same layout.
+const EARLIER_FORMAT: [u8; 16] = *b"ozone ledger 1\n\0";
 
 /// A tag other than 0, and an id.
 pub(super) type Key = (u8, u64);
@@ -95,7 +95,7 @@ impl Blocks {
         for _ in 0..segments {
             blocks.map_segment()?;
         }
-        if ![FORMAT, FORMAT_WITH_WAITERS].contains(&blocks.read::<16>(0, FIRST_DATA)) {
+        if ![FORMAT, EARLIER_FORMAT].contains(&blocks.read::<16>(0, FIRST_DATA)) {
             return Err(io::Error::other("the ledger has an unknown format"));
         }
         if blocks.tag(0) != 0 {
@@ -106,16 +106,6 @@ impl Blocks {
         }
         blocks.scan();
         Ok(blocks)
-    }
-
-    /// The texts differ in one byte, so the change is atomic.
-    pub(super) fn set_format(&mut self, has_waiters: bool) {
-        let format = if has_waiters {
-            FORMAT_WITH_WAITERS
-        } else {
-            FORMAT
-        };
-        self.write(0, FIRST_DATA, &format);
     }
 
     pub(super) fn set_watchdog(&mut self, number: u64) {
@@ -379,15 +369,9 @@ mod tests {
     }
 
     #[test]
-    fn only_a_ledger_without_waiters_has_the_format_of_the_previous_release() {
+    fn a_ledger_of_the_previous_release_opens() {
         let (file, mut blocks) = open();
-        for has_waiters in [true, false] {
-            blocks.set_format(has_waiters);
-            blocks = Blocks::open(file.clone()).unwrap();
-            assert_eq!(
-                blocks.read::<16>(0, FIRST_DATA) != *b"ozone ledger 1\n\0",
-                has_waiters
-            );
-        }
+        blocks.write(0, FIRST_DATA, b"ozone ledger 1\n\0");
+        assert!(Blocks::open(file).is_ok());
     }
 }

@@ -161,11 +161,6 @@ impl Ledger {
         self.shared.as_ref().is_some_and(|it| !it.lock().has_failed)
     }
 
-    /// Makes release 0.5.0 refuse the ledger while it has requests that wait for locks.
-    pub(crate) fn set_format(&self, has_waiters: bool) {
-        self.with(|shared| shared.blocks.set_format(has_waiters));
-    }
-
     /// Promises the guard to call this again before `deadline`, on the clock of leases.
     pub(crate) fn set_watchdog(&self, deadline: Duration) {
         let nanos = u64::try_from(deadline.as_nanos()).unwrap_or(u64::MAX);

@@ -282,26 +282,17 @@ impl LockManager {
         file.record();
         let delegate = file.with(|state| state.delegation.is_some())
             || (purpose == Purpose::Acquire && self.locks.table.lock().has_room_for_delegation());
-        let request = |locks| SetLocksRequest {
+        let request = SetLocksRequest {
             session: session.id(),
             bucket_id: file.bucket.unwrap_or_default(),
             object_id: file.id,
-            locks,
+            locks: locks.iter().map(|it| self.for_om(file, *it)).collect(),
             file: self.location_of(file),
             delegate,
             contended: false,
             returns: purpose == Purpose::Return,
         };
-        let namespace = self.sessions.namespace();
-        let for_om = locks.iter().map(|it| self.for_om(file, *it)).collect();
-        let mut reply = namespace.set_locks(request(for_om)).await;
-        let conflict = reply.as_ref().ok().and_then(|it| it.conflict);
-        if conflict.is_some_and(|held| self.is_open_on_both(file, &held)) {
-            if purpose == Purpose::Acquire {
-                self.refuse(file)?;
-            }
-            reply = namespace.set_locks(request(locks.to_vec())).await;
-        }
+        let reply = self.sessions.namespace().set_locks(request).await;
         match reply.map(|reply| (reply.outcome(), reply.delegated)) {
             Ok((LockOutcome::Granted, delegated)) => {
                 let mut table = self.locks.table.lock();

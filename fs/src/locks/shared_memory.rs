@@ -27,13 +27,6 @@ fn is_presence(lock: &FileLock, name: impl FnOnce() -> bytes::Bytes) -> bool {
     }
 }
 
-/// Whether both the `own` locks and `held`, the lock of another mount, include a presence lock. Release 0.5.0 has granted that.
-/// Neither can then become exclusive at the OM.
-fn is_open_on_both(own: &[FileLock], held: &FileLock, name: &bytes::Bytes) -> bool {
-    let is_present = |lock: &FileLock| !lock.exclusive && is_presence(lock, || name.clone());
-    is_present(held) && own.iter().any(is_present)
-}
-
 impl LockManager {
     fn name_of(&self, file: &LockedFile<'_>) -> bytes::Bytes {
         let inode = self.inodes.peek(file.id);
@@ -50,11 +43,6 @@ impl LockManager {
         locks
             .iter()
             .any(|it| is_presence(it, || inode.reference().name))
-    }
-
-    pub(super) fn is_open_on_both(&self, file: &LockedFile<'_>, held: &FileLock) -> bool {
-        let name = self.name_of(file);
-        file.with(|state| is_open_on_both(state.locks(), held, &name))
     }
 
     /// Returns `lock` as other mounts must see it.
@@ -101,7 +89,7 @@ impl LockManager {
         }
     }
 
-    pub(super) fn refuse(&self, file: &LockedFile<'_>) -> Result<()> {
+    fn refuse(&self, file: &LockedFile<'_>) -> Result<()> {
         tracing::warn!(
             inode = file.id,
             name = ?self.name_of(file),
@@ -114,20 +102,6 @@ impl LockManager {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_database_is_open_on_both_mounts_only_if_each_has_a_presence_lock() {
-        let [presence, reader] = [128, 124].map(|byte| FileLock {
-            start: byte,
-            end: byte,
-            ..FileLock::default()
-        });
-        let name = "app.db-shm".into();
-        assert!(is_open_on_both(&[reader, presence], &presence, &name));
-        assert!(!is_open_on_both(&[reader], &presence, &name));
-        assert!(!is_open_on_both(&[presence], &reader, &name));
-        assert!(!is_open_on_both(&[presence], &presence, &"app.db".into()));
-    }
 
     #[test]
     fn a_presence_lock_needs_both_its_name_and_its_byte() {

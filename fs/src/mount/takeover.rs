@@ -139,9 +139,7 @@ impl MountedFs {
 
     /// Commits all changes and stops buffering. The process must then end at once, and run no destructor: that would fail the
     /// requests in progress. If the future is dropped, the mount continues without buffers.
-    ///
-    /// Before Linux 6.9, it also awaits the calls that wait for a lock, unless it `passes_waiters` to the next server.
-    pub fn hand_over(&self, passes_waiters: bool) -> BoxFuture<'_, Result<(), MountError>> {
+    pub fn hand_over(&self) -> BoxFuture<'_, Result<(), MountError>> {
         Box::pin(async move {
             let Some((_, ledger)) = self
                 .ledger
@@ -155,9 +153,7 @@ impl MountedFs {
             let vfs = self.vfs.clone();
             // A cancelled flush would have to send its data again. The task ends early only with the runtime.
             let _ = tokio::spawn(async move { vfs.get().prepare_handover().await }).await;
-            self.handover
-                .finish(ledger, self.readers, &self.path, passes_waiters)
-                .await;
+            self.handover.finish(ledger, self.readers, &self.path).await;
             Ok(())
         })
     }

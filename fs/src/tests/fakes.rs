@@ -41,7 +41,7 @@ impl FakeOm {
         Ok(match request {
             Request::ServiceListRequest(_) => {
                 Response::ServiceListResponse(ozone_client::wire::om::ServiceListResponse {
-                    encrypts: Some(true),
+                    layout_version: Some(18),
                     ..Default::default()
                 })
             }

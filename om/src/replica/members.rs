@@ -34,7 +34,7 @@ impl Replica {
         LayoutVersion(self.group.common_layout()).min(LayoutVersion::CURRENT)
     }
 
-    /// Refuses the use of classes while a member of the previous release would ignore it.
+    /// Refuses the use of classes before the finalization. Commands of an earlier layout would ignore it.
     pub(crate) fn check_classes(&self) -> Result<()> {
         match self.common_layout().has(Feature::DiskClasses) {
             true => Ok(()),

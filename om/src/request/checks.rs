@@ -35,7 +35,7 @@ pub(crate) fn check_bounds(body: &Body, rows: RowBound) -> Result<()> {
     }
 }
 
-/// Refuses the id of an imported version before the finalization. A member of release 0.5.0 would take it for a part of the key.
+/// Refuses the id of an imported version before the finalization. A command of an earlier layout would take it for a part of the key.
 pub(crate) fn check_targets(targets: &RequestTargets, leader: &Leader) -> Result<()> {
     match targets.has_foreign_id && !leader.common_layout().has(Feature::Imports) {
         true => Err(refuse::invalid(format!(

@@ -1,5 +1,4 @@
-//! Announces the [unfinished](crate::state::unfinished) files whose mount will not: it has ended, it is of release 0.5.0, or its
-//! report was lost.
+//! Announces the [unfinished](crate::state::unfinished) files whose mount will not: it has ended, or its report was lost.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;

@@ -12,8 +12,7 @@ use ozone_proto::scm::{
 };
 use ozone_security::hosts::{addresses_of, requested_hosts};
 use ozone_security::identity::Role;
-use ozone_security::oids::Oids;
-use ozone_security::summary::{Lineage, Summary};
+use ozone_security::summary::Summary;
 use ozone_security::trust::{BLOCK_TOKENS_OF, covers, missing_from, public_host};
 
 use super::records::{Record, Status, usable_lineages};
@@ -122,26 +121,6 @@ fn public_hosts(settings: &[Setting]) -> Vec<PublicHost> {
         (Role::Recon, Endpoint::Console),
     ];
     roles.into_iter().filter_map(named).collect()
-}
-
-/// Returns a further entry for a revoked certificate that clients of 0.5.0 would accept, because they cannot read its lineage.
-fn for_older_clients(list: &[Revocation], server: &Summary) -> Option<Revocation> {
-    let cause = list.iter().find(|it| covers(it, server))?;
-    let as_read = Summary {
-        lineage: Lineage {
-            serial: server.serial,
-            since_ms: server.issued_ms,
-            ends_ms: None,
-        },
-        ..server.clone()
-    };
-    let is_missed = server.oids == Oids::Short && !list.iter().any(|it| covers(it, &as_read));
-    is_missed.then(|| Revocation {
-        serial: server.serial,
-        id: String::new(),
-        spared: Vec::new(),
-        ..*cause
-    })
 }
 
 /// Decides which certificates are still trusted.
@@ -356,26 +335,6 @@ impl Revocations {
         if revoke.is_empty() {
             return Ok(());
         }
-        self.add(revoke).await?;
-        // A renewal that is recorded after this read is not handed out.
-        let servers = [Role::Om, Role::Datanode].map(Role::node_type);
-        let records = self
-            .records
-            .records_where(move |row| servers.contains(&&*row.node_type))
-            .await?;
-        let list = self.store.model().trust().revocations.clone();
-        let revoked = records
-            .iter()
-            .filter(|it| it.status == Status::Revoked && !it.is_surplus());
-        let further =
-            Vec::from_iter(revoked.filter_map(|it| for_older_clients(&list, &it.summary)));
-        self.add(further).await
-    }
-
-    async fn add(&self, revoke: Vec<Revocation>) -> Result<(), ScmError> {
-        if revoke.is_empty() {
-            return Ok(());
-        }
         self.records
             .change_trust(ChangeTrust {
                 revoke,
@@ -509,8 +468,6 @@ impl Revocations {
 
 #[cfg(test)]
 mod tests {
-    use ozone_security::identity::Subject;
-
     use super::*;
 
     #[test]
@@ -526,39 +483,5 @@ mod tests {
         let of = |role| public_host(&list, role).map(String::as_str);
         let found = [Role::Gateway, Role::Recon, Role::Om].map(of);
         assert_eq!(found, [Some("s3.test"), Some("c.test"), None]);
-    }
-
-    #[test]
-    fn the_renewal_of_a_revoked_server_is_listed_once_by_its_own_serial() {
-        let renewed = Summary {
-            serial: 9,
-            subject: Subject {
-                role: Role::Om,
-                host: String::new(),
-                id: "om".to_owned(),
-                cluster_id: String::new(),
-            },
-            key: Vec::new(),
-            issuer_id: String::new(),
-            issued_ms: 5,
-            expires_ms: 100,
-            lineage: Lineage {
-                serial: 4,
-                since_ms: 1,
-                ends_ms: None,
-            },
-            root_ms: 0,
-            is_root: false,
-            oids: Oids::Short,
-        };
-        let entry = |serial| Revocation {
-            serial,
-            at_ms: 7,
-            until_ms: 100,
-            ..Revocation::default()
-        };
-        assert_eq!(for_older_clients(&[entry(4)], &renewed), Some(entry(9)));
-        assert_eq!(for_older_clients(&[4, 9].map(entry), &renewed), None);
-        assert_eq!(for_older_clients(&[entry(3)], &renewed), None);
     }
 }

@@ -248,7 +248,7 @@ fn assert_protected_objects(cluster: &Daemons, s3: &S3) {
     assert_eq!(other.call("GET", "/flat/private/file", b"").status, 403);
 }
 
-/// A leader of release 0.5.0 would convert the files of that rule to stripes.
+/// Before the finalization of layout 18, the OM would convert the files of that rule to stripes.
 fn assert_classes_are_refused(cluster: &Daemons) {
     for command in [
         "create --storage-type SSD vol1/fast",

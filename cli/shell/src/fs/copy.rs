@@ -198,7 +198,6 @@ impl Copy {
             if self.moving && self.overwrite {
                 target.refresh().await?;
                 check_not_aliased(&from, &target).await?;
-                check_not_in_cluster_of(&from, &target).await?;
             }
             return self.file(&from, &target, &from.path).await;
         }
@@ -372,17 +371,6 @@ pub(super) async fn check_not_aliased(from: &Item, target: &Item) -> Result<()> 
     }
     if from.is_directory() && source.is_above(target).await {
         return Err(into_itself(&from.text, &target.text));
-    }
-    Ok(())
-}
-
-/// After a restore of the OM, a mount of release 0.5.0 may hide from [`check_not_aliased`] that the target is the file itself.
-async fn check_not_in_cluster_of(from: &Item, target: &Item) -> Result<()> {
-    if let Some(source) = Identity::of(from).await
-        && source.shares_cluster(target).await
-    {
-        let reason = "Is in a mount of the cluster of the file that it would replace: use mv";
-        return Err(FsError::path(&from.text, reason));
     }
     Ok(())
 }

@@ -14,7 +14,7 @@ use crate::mount_path::home::Home;
 pub(super) struct Identity {
     /// `st_ino`, also for an item of a cluster.
     number: u64,
-    /// The bits in which that differs from the object id. Other filesystems and mounts of release 0.5.0 state none.
+    /// The bits in which that differs from the object id. Other filesystems state none.
     mask: Option<u64>,
     home: Home,
 }
@@ -56,14 +56,6 @@ impl Identity {
         match Self::of(item).await {
             Some(other) if self.has_number_of(&other) => self.home.may_be(&other.home).await,
             _ => false,
-        }
-    }
-
-    /// Whether `item` exists, and may be in the same cluster as this inode.
-    pub(super) async fn shares_cluster(&self, item: &Item) -> bool {
-        match Self::of(item).await {
-            Some(other) => self.home.is_cluster().await && self.home.may_be(&other.home).await,
-            None => false,
         }
     }
 

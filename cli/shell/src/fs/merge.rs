@@ -1,8 +1,5 @@
 //! `-appendToFile`, `-getmerge`: file concatenation.
 
-use std::fs::Metadata;
-use std::os::unix::fs::MetadataExt;
-
 use bytes::BytesMut;
 use futures::StreamExt;
 use ozone_client::ofs::{Kind, OfsError};
@@ -15,7 +12,6 @@ use super::item::Item;
 use super::local;
 use super::options::{ANY, CommandFormat};
 use super::run::{Run, Step, Walk};
-use crate::mount_path::home::Home;
 
 const APPEND: CommandFormat = CommandFormat::new(&["n"], (1, ANY));
 const GETMERGE: CommandFormat = CommandFormat::new(&["nl", "skip-empty-file"], (2, ANY));
@@ -42,20 +38,14 @@ pub(super) async fn append(run: &mut Run<'_>, words: Vec<String>) -> Result<()> 
                 if let Ok(from) = run.resolver.local("/dev/stdin").await {
                     check_not_aliased(&from, &to).await?;
                 }
-                let limit = match tokio::fs::metadata("/dev/stdin").await {
-                    Ok(found) => read_limit(&found).await,
-                    Err(_) => u64::MAX,
-                };
-                Box::pin(tokio::io::stdin().take(limit))
+                Box::pin(tokio::io::stdin())
             }
             text => {
                 let from = run.resolver.local(text).await?;
                 from.status()?;
                 check_not_aliased(&from, &to).await?;
                 let failed = |error: std::io::Error| BackendError::from(error).at(text);
-                let file = local::read(&from.path, 0).await.map_err(failed)?;
-                let found = file.metadata().await.map_err(failed)?;
-                Box::pin(file.take(read_limit(&found).await))
+                Box::pin(local::read(&from.path, 0).await.map_err(failed)?)
             }
         };
         sources.push((text.clone(), source));
@@ -83,15 +73,6 @@ pub(super) async fn append(run: &mut Run<'_>, words: Vec<String>) -> Result<()> 
             file.close().await.map_err(failed)
         }
         FileSystem::Local => append_local(&to, sources).await,
-    }
-}
-
-/// A source in a mount ends at its present length. It may be the target all the same, because a mount of release 0.5.0 can show
-/// other inode numbers after a restore of the OM. Elsewhere, as in `/proc`, a length may mean nothing.
-async fn read_limit(source: &Metadata) -> u64 {
-    match source.is_file() && Home::Device(source.dev()).is_cluster().await {
-        true => source.len(),
-        false => u64::MAX,
     }
 }
 

@@ -23,11 +23,6 @@ impl Home {
         }
     }
 
-    /// Whether this is a cluster, or a mount of one.
-    pub(crate) async fn is_cluster(&self) -> bool {
-        matches!(self.resolve().await, Self::Cluster(_))
-    }
-
     /// Replaces the device of a mount by its cluster.
     async fn resolve(&self) -> Self {
         let Self::Device(device) = self else {

@@ -66,7 +66,7 @@ pub(crate) async fn empty_bucket(objects: &Objects, volume: &str, bucket: &str) 
     objects
         .check_no_snapshots(BucketName { volume, bucket })
         .await?;
-    // An OM of release 0.5.0 has no such list. After any other error, the deletion of the bucket names the drafts.
+    // After an error, the deletion of the bucket names the drafts.
     let drafts = objects.namespace().list_drafts(volume, bucket, "").await;
     for draft in drafts.unwrap_or_default() {
         objects

@@ -19,7 +19,7 @@ const UNSHARED_COPIES: usize = 1 << 20;
 
 #[derive(Default)]
 pub(crate) struct Mappings {
-    /// No page in the kernel is older than this foreign index. `None` until the first use after a server of release 0.5.0.
+    /// No page in the kernel is older than this foreign index. If it is `None`, the first use sets it.
     index_at_open: Mutex<Option<u64>>,
     /// The bytes that have entered the page cache since the open, or since the last write that bypassed it.
     filled: AtomicUsize,

@@ -75,7 +75,7 @@ pub(crate) fn children_of(dir: &wire::DirRef, id: u64) -> wire::DirRef {
     }
 }
 
-/// Returns the [`Attr::identity`] for a row. It is 0 before the finalization, because release 0.5.0 may take the mount over.
+/// Returns the [`Attr::identity`] for a row. It is 0 until the bucket has its index of prefixes.
 fn identity_of(row: &wire::InodeRow) -> u32 {
     ozone_client::model::prefixes::identity(row)
         .filter(|_| row.is_indexed)

@@ -53,7 +53,6 @@ pub(crate) enum View {
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct SlotKey {
     snapshot: u64,
-    /// 0 if a server of release 0.5.0 has given out the slot.
     bucket: u64,
     view: View,
 }
@@ -304,15 +303,12 @@ impl SnapshotInodes {
         if found.snapshot == 0 {
             return parent.slot.clone().ok_or_else(|| Errno::EPROTO.into());
         }
-        let mut key = SlotKey {
+        let key = SlotKey {
             snapshot: found.snapshot,
-            bucket: 0,
+            bucket: parent.children.bucket_id,
             view,
         };
         let mut slots = self.slots.lock();
-        if !slots.contains(key) {
-            key.bucket = parent.children.bucket_id;
-        }
         let Some(slot) = slots.of(key) else {
             tracing::warn!(
                 "the kernel holds inodes of too many snapshots: close their files, or write 2 to /proc/sys/vm/drop_caches"
@@ -344,7 +340,6 @@ impl SnapshotInodes {
             .get(ino >> SLOT_SHIFT)
             .ok_or(Errno::ESTALE)?;
         let entry = wire::Inode::decode(&slot.entry.lock()[..]).ok();
-        // A server of release 0.5.0 has recorded none.
         let entry = entry.filter(|it| it.snapshot != 0).ok_or(Errno::ESTALE)?;
         Ok(Origin { view, entry, slot })
     }

@@ -38,10 +38,6 @@ impl<K: Copy + Eq + Hash> Slots<K> {
         }
     }
 
-    pub(super) fn contains(&self, snapshot: K) -> bool {
-        self.by_snapshot.contains_key(&snapshot)
-    }
-
     /// Returns the slot of a snapshot, or `None` if other snapshots use all slots.
     pub(super) fn of(&mut self, snapshot: K) -> Option<Arc<Slot>> {
         if let Some(at) = self.by_snapshot.get(&snapshot) {

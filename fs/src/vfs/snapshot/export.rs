@@ -77,8 +77,8 @@ impl SnapshotTree {
         };
         let found = namespace.get_attr(location).await?;
         let InodeRef { dir, name, .. } = location_of(&found)?;
-        // A file has no name if it was unlinked but open. An OM of release 0.5.0 locates only live inodes.
-        let dir = dir.filter(|it| !name.is_empty() && it.snapshot == root.snapshot);
+        // A file has no name if it was unlinked but open.
+        let dir = dir.filter(|_| !name.is_empty());
         Ok((found, dir.ok_or(Errno::ESTALE)?.parent_id))
     }
 }

@@ -82,7 +82,6 @@ impl DirectoryDelegations {
                     limit,
                     ..Default::default()
                 }),
-                // An OM of release 0.5.0 takes it for a prefetch, which disturbs no other mount much.
                 changes: 0,
                 wants_links: true,
             };

@@ -171,7 +171,7 @@ impl ReadOperation for LookupS3SecretRequest {
             replica.secrets.decrypt(secret).await?;
         }
         reply.records_sign_outs = Some(replica.common_layout().has(Feature::SignOuts));
-        // Gateways of release 0.5.0 check the expiry only of a key with a session token.
+        // An expired key is unknown, unless it has a session token, for which the gateway reports the expiry.
         let has_expired = reply.session_token.is_none()
             && reply
                 .expires_ms

@@ -58,7 +58,7 @@ impl WriteOperation for PublishRequest {
             )
         });
         let record = unless_refused(record.await)?.flatten();
-        // A mount of release 0.5.0 does not mark the fsync of a reader.
+        // A session that has neither written the draft nor opened it for writing is a reader, whatever it claims.
         self.is_reader |= record.is_none_or(|it| it.session != self.session)
             && !ctx.leader.open_files.may_have_writer(file, &[self.session]);
         let base = record.map(|it| it.base_id);

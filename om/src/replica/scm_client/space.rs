@@ -21,7 +21,7 @@ pub(crate) struct ClusterSpace {
 }
 
 impl ClusterSpace {
-    /// Returns the space for the files of `policy`. An SCM of release 0.5.0 knows only the sums.
+    /// Returns the space for the files of `policy`. If SCM has not listed that policy, it is estimated from the sums.
     pub(crate) fn usable(&self, StoragePolicy { redundancy, class }: StoragePolicy) -> UsableSpace {
         let wanted = (
             redundancy.nodes() as u32,

@@ -84,7 +84,6 @@ async fn give(namespace: &Namespace, inode: &Inode, gid: u32) -> Result<bool, Cl
         }
         outcome => outcome?,
     };
-    // An OM of release 0.5.0 ignores the bits.
     Ok(bits == 0 || change(&changed, gid).is_none())
 }
 

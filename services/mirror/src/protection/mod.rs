@@ -10,7 +10,6 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use clap::ValueEnum;
-use ozone_client::ClientError;
 use ozone_client::proto::{CarriedSettings, InodeRow, MirrorRound, PrefixAcl};
 use ozone_client::wire::settings::{BucketSetting, SettingKind};
 use prost::Message;
@@ -144,7 +143,7 @@ impl Protections {
             ))
         })?;
         (found.prefixes, found.enforces_acls) = (rules.prefix_acls, rules.enforces_acls);
-        if found.enforces_acls.ok_or_else(ClientError::outdated_oms)? {
+        if found.enforces_acls == Some(true) {
             found.volume = Some(VolumeAccess::read(bucket).await?);
         }
         found.prefixes.sort_by(|a, b| a.prefix.cmp(&b.prefix));

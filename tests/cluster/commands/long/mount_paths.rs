@@ -50,10 +50,6 @@ fn commands_take_paths_in_a_mount_and_end_quietly_in_a_pipeline() {
     ozone("fs -put ./sub ./beside").unwrap();
     assert_no_copy_into_itself(&cluster, &dir.with_file_name("tree"));
     assert_refused(
-        ozone(&format!("fs -moveFromLocal -f ./file /{vol}/bucket/tree")),
-        "use mv",
-    );
-    assert_refused(
         ozone("s3 getpolicy .."),
         &format!("{vol}/bucket has no policy"),
     );

@@ -110,7 +110,7 @@ impl Restore {
             no_undo: self.no_undo,
             ..Default::default()
         };
-        // An OM of release 0.5.0 keeps no drafts, and refuses this request.
+        // The list only serves a warning, and the OM refuses it before the finalization.
         let drafts = client.namespace().list_drafts(volume, bucket, "").await;
         let drafts = drafts.unwrap_or_default();
         if self.dry_run {
