@@ -84,6 +84,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".ozone.namespace.InodeRow.checksum")
         .boxed(".ozone.namespace.InodeRow.lock")
         .boxed(".ozone.namespace.InodeRow.receipt")
+        .boxed(".ozone.namespace.InodeRow.uploaded")
         .boxed(".ozone.namespace.BucketRow.mirror")
         .boxed(".hadoop.ozone.BucketInfo.mirror")
         .boxed(".hadoop.ozone.GetBucketPolicyResponse.bucketOfSnapshot")

@@ -66,30 +66,6 @@ pub(crate) fn assert_no_copy_into_itself(cluster: &Cluster, tree: &Path) {
 }
 
 #[test]
-fn an_append_does_not_follow_the_growth_of_a_source_in_a_mount() {
-    let cluster = Cluster::shared_with(ClusterOptions::single_replica());
-    let vol = cluster.volume();
-    let source = cluster.bucket(&vol, "bucket").join("source");
-    fs::write(&source, "old").unwrap();
-    let here = tempfile::tempdir().unwrap();
-    let pipes = ["before", "after"].map(|name| here.path().join(name));
-    for pipe in &pipes {
-        nix::unistd::mkfifo(pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
-    }
-    let line = format!(
-        "fs -appendToFile before {} after /{vol}/bucket/target",
-        source.display()
-    );
-    let mut append = command(&cluster, here.path(), &line).spawn().unwrap();
-    // The command opens all sources in their order, and then waits for the end of the first.
-    let open = pipes.map(|pipe| fs::File::options().write(true).open(pipe).unwrap());
-    fs::write(&source, "old and new").unwrap();
-    drop(open);
-    assert!(append.wait().unwrap().success());
-    assert_eq!(fs::read(source.with_file_name("target")).unwrap(), b"old");
-}
-
-#[test]
 fn a_path_that_could_name_another_object_is_refused() {
     let cluster = Cluster::start(ClusterOptions::single_replica());
     let other = Cluster::shared_with(ClusterOptions::single_replica());

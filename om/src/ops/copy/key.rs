@@ -286,7 +286,7 @@ pub(super) fn new_key(
     }
     let mut new = new_inode(args, &bucket, apply)?;
     attributes(request, source, &mut new);
-    new.uploaded = etag::parts(source);
+    new.uploaded = etag::parts(source).map(Box::new);
     Ok((root, new))
 }
 

@@ -124,7 +124,7 @@ pub(super) fn with_attributes(apply: &Apply<'_>, row: InodeRow, source: &InodeRo
         acls: source.acls.clone(),
         tags: source.tags.clone(),
         metadata: etag::metadata(source),
-        uploaded: etag::parts(source),
+        uploaded: etag::parts(source).map(Box::new),
         checksum: etag::checksum(source),
         implied: source.implied,
         kept: source.kept,

@@ -292,10 +292,10 @@ pub fn complete(
         object_id: apply.next_id()?,
         btime_ns: apply.time_ns,
         checksum: args.checksum.clone(),
-        uploaded: Some(UploadedParts {
+        uploaded: Some(Box::new(UploadedParts {
             upload_id: upload.row.upload_id.clone(),
             runs: runs(&parts),
-        }),
+        })),
         ..upload.row.inode.clone().unwrap_or_default()
     };
     encryption::check_allowed(apply, args, new.encryption.as_deref())?;

@@ -109,7 +109,7 @@ pub fn parts(row: &InodeRow) -> Option<UploadedParts> {
     let uploaded = row.uploaded.clone().filter(|_| is_bound(row))?;
     Some(UploadedParts {
         upload_id: String::new(),
-        ..uploaded
+        ..*uploaded
     })
 }
 

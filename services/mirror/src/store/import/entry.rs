@@ -311,7 +311,7 @@ impl Reader {
             Some(count) => self.objects.part_sizes(object, count).await?,
             None => None,
         };
-        row.uploaded = sizes.as_deref().map(parts);
+        row.uploaded = sizes.as_deref().map(parts).map(Box::new);
         if self.waived.contains(&Protection::Digests) {
             return Ok(None);
         }
