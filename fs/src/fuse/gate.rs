@@ -162,10 +162,9 @@ mod tests {
             (gate.enter().unwrap(), waiter)
         });
         gate.interrupts.interrupt(RequestId(4));
-        assert_eq!(gate.freeze(true), None);
+        assert_eq!(gate.freeze(), None);
         drop(interrupted);
-        assert_eq!(gate.freeze(false), None);
-        assert_eq!(gate.freeze(true), Some(vec![vec![2]]));
+        assert_eq!(gate.freeze(), Some(vec![vec![2]]));
         assert_eq!(running.run(async {}.boxed()).now_or_never(), None);
     }
 }

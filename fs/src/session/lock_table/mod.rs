@@ -120,10 +120,6 @@ impl Locks {
         }
     }
 
-    pub(crate) fn ledger(&self) -> &Ledger {
-        &self.ledger
-    }
-
     /// Returns the entry of a file, and creates it if necessary.
     pub(crate) fn file(&self, id: u64, bucket: Option<u64>) -> LockedFile<'_> {
         let mut table = self.table.lock();
