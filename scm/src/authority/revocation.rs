@@ -431,7 +431,7 @@ impl Revocations {
         if request.user.len() > MAX_ID {
             return Err(ScmError::BadRequest("the user name is too long".to_owned()));
         }
-        self.add(vec![Revocation {
+        self.revoke(vec![Revocation {
             id: format!("{BLOCK_TOKENS_OF}{}", request.user),
             at_ms: request.at_ms,
             until_ms: request.until_ms,
