@@ -155,6 +155,8 @@ pub const FREED_BLOCK: Table<FreedBlockKey, FreedBlockRow> = Table::queue("freed
 pub const BLOCK: Table<BlockKey, BlockRow> = Table::new(META.name);
 /// The files that fsck has found unreadable.
 pub const LOST_FILES: Table<LostFilesKey, LostFilesRow> = Table::new(META.name);
+/// The time in ms at which a GDPR bucket was last deleted.
+pub const GDPR_DELETION: Table<GdprDeletionKey, Counter> = Table::new(META.name);
 /// The sums of [`BLOCK`].
 pub const GARBAGE: Table<GarbageKey, GarbageTotals> = Table::new(META.name);
 /// The position up to which the blocks of older layouts are in [`BLOCK`].

@@ -1,5 +1,6 @@
 //! A database: open, read, write, flush, checkpoint.
 
+mod erasure;
 mod extract;
 mod housekeeper;
 mod small_files;

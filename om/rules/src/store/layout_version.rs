@@ -99,6 +99,8 @@ pub enum Feature {
     QueuedRevocations,
     /// A change by id needs the names of the hidden directories above it.
     KnownNamesOfChanges,
+    /// The deletion of a GDPR bucket is recorded, so that each OM goes on erasing its secrets.
+    GdprDeletions,
     /// The keys of a filesystem bucket have escapes, and mounts can remove the keys of an object store that are no paths.
     EscapedNames,
     /// A `Deny` also applies to the keys that the rename of a directory makes, and in a session policy to the source of a link.
@@ -141,8 +143,8 @@ impl Feature {
             | Self::Journal
             | Self::Undelete
             | Self::ProvisionalMarkers => 18,
-            Self::QueuedRevocations | Self::KnownNamesOfChanges => 19,
             Self::StampedEmptyObjects => 19,
+            Self::QueuedRevocations | Self::KnownNamesOfChanges | Self::GdprDeletions => 19,
             Self::EscapedNames | Self::DenialsOfTargets => 19,
             Self::LateBatches | Self::ConditionalAttributes => 19,
             Self::DefaultUndelete | Self::KeptAncestors | Self::KeptLosses | Self::NarrowCopies => {

@@ -314,6 +314,7 @@ single_keys! {
     SnapshotCountKey = "#SNAPSHOTS";
     GarbageKey = "#GARBAGE";
     LostFilesKey = "#LOSTFILES";
+    GdprDeletionKey = "#GDPRDELETION";
     ClockKey = "#CLOCK";
     BackfillKey = "#BACKFILL";
     JournalKey = "#JOURNAL";
