@@ -40,7 +40,7 @@ impl Bucket {
     }
 
     /// Replaces a link with the bucket at its end.
-    pub(crate) async fn resolved(self) -> Result<Self> {
+    pub async fn resolved(self) -> Result<Self> {
         match if_found(
             self.client
                 .objects()

@@ -1,7 +1,6 @@
 //! Mirrors of buckets in other clusters and in S3 stores.
 
 mod bucket;
-mod command;
 mod compare;
 mod error;
 mod join;
@@ -13,11 +12,13 @@ mod resync;
 mod source;
 mod store;
 mod target;
+pub mod transfers;
 mod verify;
 
 pub use bucket::Bucket;
-pub use command::{Ends, MirrorCommand, run};
 pub use error::MirrorError;
 pub use meter::Render;
 pub use protection::{Protection, lost_minio_rights, sorted_policy, translate_minio_user_policy};
+pub use resync::RoundOptions;
 pub use store::{ImportOptions, StoreOptions};
+pub use verify::Findings;

@@ -134,7 +134,7 @@ pub(crate) async fn release(bucket: &Bucket, target: &Bucket, hold: &str) -> Res
 }
 
 /// Makes the target writable, in the state of its last complete round. `force` keeps a partial round instead.
-pub(crate) async fn fail_over(target: &Bucket, force: bool) -> Result<()> {
+pub async fn fail_over(target: &Bucket, force: bool) -> Result<()> {
     loop {
         match open(target, force).await {
             // A running mirror has been faster. It ends once it loses such a race.

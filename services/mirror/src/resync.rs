@@ -22,13 +22,14 @@ const FILES: usize = 8;
 const NAMED: usize = 10;
 
 /// The operator's choices for the rounds of one command.
-#[derive(Clone, Copy)]
-pub(crate) struct RoundOptions {
+#[derive(Debug, Clone, Copy)]
+pub struct RoundOptions {
     /// Bytes in a second.
-    pub(crate) bandwidth: Option<NonZeroU64>,
+    pub bandwidth: Option<NonZeroU64>,
     /// Whether a resynchronisation may remove and replace newer entries.
-    pub(crate) discards_changes: bool,
-    pub(crate) render: Render,
+    pub discards_changes: bool,
+    /// Formats the figures of a round.
+    pub render: Render,
 }
 
 /// Counts the entries of a target that may be newer than the source's.

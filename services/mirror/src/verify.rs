@@ -23,15 +23,15 @@ const LOCKED: &str = "is locked at the target: each repair only adds a copy with
     Repeat the repair once the lock has ended";
 
 /// The result of a verification.
-#[derive(Default)]
-pub(crate) struct Findings {
+#[derive(Debug, Default)]
+pub struct Findings {
     pub(crate) snapshot: String,
     /// The source's object ids of the entries that the target lacks, or cannot serve.
     pub(crate) damaged: HashSet<u64>,
     /// Files that the source cannot serve, so that their copies were not compared.
-    pub(crate) unverified: u64,
+    pub unverified: u64,
     /// Damaged versions that a lock keeps. A repair can only add a copy with another id.
-    pub(crate) locked: u64,
+    pub locked: u64,
     /// Pages of a store's index that have lost a copy.
     pub(crate) damaged_pages: u64,
     /// A page has lost all its copies, so `damaged` is incomplete.
@@ -40,11 +40,12 @@ pub(crate) struct Findings {
 
 impl Findings {
     /// Returns the number of problems that a repair can solve.
-    pub(crate) fn repairable(&self) -> u64 {
+    pub fn repairable(&self) -> u64 {
         self.damaged.len() as u64 + self.damaged_pages + u64::from(self.is_index_lost)
     }
 
-    pub(crate) fn report(&self, render: Render) -> Result<()> {
+    /// Prints the counts.
+    pub fn report(&self, render: Render) -> Result<()> {
         print(
             render,
             &json!({

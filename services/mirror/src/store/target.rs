@@ -3,14 +3,12 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use clap::Args;
 use futures::StreamExt;
 use object_store::{Error, ObjectStore};
 use ozone_client::proto::{MirrorPhase, MirrorRound, MirrorState};
 use ozone_client::wire::bucket::gdpr_flag;
 use ozone_client::wire::settings::{Encryption, TypedSetting};
 use ozone_common::report;
-use ozone_common::units::parse_duration_with_unit;
 use ozone_macros::boxed_async;
 
 use super::collect;
@@ -33,14 +31,12 @@ use crate::verify::Findings;
 const DEFAULT_KEEP_FOR: Duration = Duration::from_hours(7 * 24);
 
 /// The options of a mirror to an S3 store.
-#[derive(Debug, Clone, Copy, Args)]
+#[derive(Debug, Clone, Copy)]
 pub struct StoreOptions {
-    /// Allows encrypted files to reach an S3 store as plain text.
-    #[arg(long)]
-    decrypt: bool,
-    /// Keeps earlier rounds in an S3 store for this time. The store remembers it. A new mirror begins with 7d, or with 0s for a GDPR bucket.
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_unit)]
-    pub(crate) keep_for: Option<Duration>,
+    /// Whether encrypted files may reach the store as plain text.
+    pub decrypt: bool,
+    /// How long earlier rounds stay, if that is to change.
+    pub keep_for: Option<Duration>,
 }
 
 pub(crate) struct StoreTarget {

@@ -22,7 +22,6 @@ mod xml;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use clap::Args;
 use futures::TryStreamExt;
 use ozone_client::proto::{InodeRow, MirrorPhase, MirrorRound, MirrorState};
 use ozone_client::wire::bucket::gdpr_flag;
@@ -42,14 +41,12 @@ use crate::protection::Protection;
 use crate::receiver::{Origin, Receiver};
 
 /// The options of one pass.
-#[derive(Debug, Args)]
+#[derive(Debug)]
 pub struct ImportOptions {
-    /// Keeps the bucket read-only, for further passes. Otherwise this is the last pass, which needs a source without writers.
-    #[arg(long)]
-    pub(crate) interim: bool,
-    /// A file with the keys that MinIO omits from its listings, one in each line. It may be empty.
-    #[arg(long, value_name = "FILE")]
-    hidden_keys: Option<PathBuf>,
+    /// Whether the bucket stays read-only, for further passes.
+    pub interim: bool,
+    /// A file with the keys that MinIO omits from its listings.
+    pub hidden_keys: Option<PathBuf>,
 }
 
 /// Runs one pass, and returns the number of entries that it has left out without a waiver. A new bucket is an object store.
