@@ -28,7 +28,7 @@ pub(super) enum MirrorCommand {
     Restore {
         #[command(flatten)]
         ends: Ends,
-        /// Takes an earlier round from an S3 store, as `status` lists it.
+        /// Takes an earlier round, as `status` lists it.
         #[arg(long, value_name = "SNAPSHOT")]
         round: Option<String>,
     },
@@ -93,13 +93,13 @@ pub(super) struct Ends {
     pub(super) waive: Vec<Protection>,
 }
 
-/// The options of a mirror to an S3 store.
+/// The choices of how a target stores the rounds of a mirror.
 #[derive(Debug, Clone, Copy, Args)]
 pub(super) struct RoundArgs {
     /// Allows encrypted files to reach an S3 store as plain text.
     #[arg(long)]
     pub(super) decrypt: bool,
-    /// Keeps earlier rounds in an S3 store for this time. The store remembers it. A new mirror begins with 7d, or with 0s for a GDPR bucket.
+    /// Keeps earlier rounds for this time, at most 100 of them. The target remembers it. The default is 7d, or 0s for a GDPR bucket.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_unit)]
     pub(super) keep_for: Option<Duration>,
 }

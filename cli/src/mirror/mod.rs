@@ -76,19 +76,10 @@ impl Run<'_> {
     async fn dispatch(&mut self, command: MirrorCommand) -> Result<u64> {
         let render = self.render;
         Ok(match command {
-            MirrorCommand::Run { ends, options, .. }
-            | MirrorCommand::Verify { ends, options, .. }
-                if options.keep_for.is_some() && !is_store(&ends.to) =>
-            {
-                bail!("--keep-for needs an S3 store: give the target a snapshot schedule")
-            }
             MirrorCommand::Run { ends, .. } | MirrorCommand::Verify { ends, .. }
                 if is_store(&ends.from) =>
             {
                 bail!("an S3 store cannot be the source: use `ozone mirror restore` or `import`")
-            }
-            MirrorCommand::Restore { ends, round } if round.is_some() && !is_store(&ends.from) => {
-                bail!("--round needs an S3 store: clone a snapshot of the target")
             }
             MirrorCommand::Run {
                 ends,

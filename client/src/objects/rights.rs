@@ -190,4 +190,19 @@ impl Objects {
         };
         call!(self, GetBucketPolicy, GetBucketPolicy, request)
     }
+
+    /// Returns the policy and the properties that a bucket had at the time of a snapshot. OMs of release 0.6.0 return
+    /// the present policy, without `bucket_of_snapshot`.
+    pub async fn policy_of_snapshot(
+        &self,
+        of: super::BucketName<'_>,
+        snapshot: &str,
+    ) -> Result<GetBucketPolicyResponse> {
+        let request = GetBucketPolicyRequest {
+            volume_name: of.volume.to_owned(),
+            bucket_name: of.bucket.to_owned(),
+            snapshot: Some(snapshot.to_owned()),
+        };
+        call!(self, GetBucketPolicy, GetBucketPolicy, request)
+    }
 }

@@ -3,6 +3,7 @@
 mod bucket;
 mod compare;
 mod error;
+mod history;
 mod join;
 mod meter;
 mod protection;

@@ -11,7 +11,7 @@ use ozone_common::report;
 use crate::bucket::{Bucket, hold_of};
 use crate::error::{MirrorError, Result};
 use crate::meter::Meter;
-use crate::protection::Protection;
+use crate::protection::{Protection, Protections};
 use crate::receiver::{Fence, Origin, Receiver};
 use crate::resync::{self, RoundOptions};
 use crate::source::Round;
@@ -22,14 +22,28 @@ const MAX_READINGS: u32 = 50;
 /// Pacing: the pause between those readings.
 const READING_PAUSE: Duration = Duration::from_millis(100);
 
-/// Copies the last complete round of `target` into a new bucket.
+/// Copies the named round of `target`, or else the last complete one, into a new bucket.
 pub(crate) async fn restore(
     target: &Bucket,
+    name: Option<&str>,
     to: &Bucket,
     meter: &Arc<Meter>,
 ) -> Result<MirrorRound> {
-    let (last, mut origin, state) = last_round(target).await?;
-    let has_other_grants = check_failed_over(target, &origin, &state)?;
+    let (mut wanted, mut origin, state) = last_round(target).await?;
+    let mut has_other_grants = false;
+    match name.filter(|it| *it != wanted.snapshot) {
+        Some(name) => {
+            let (round, protections) = earlier_round(target, name).await?;
+            let strictest = origin.protections.clone().restricted_by(&protections);
+            if strictest != origin.protections {
+                report!(
+                    "ozone: warning: {to} gets the restrictions that {target} had at that round, and only the grants that it had then too"
+                );
+            }
+            (wanted, origin.protections) = (round, strictest);
+        }
+        None => has_other_grants = check_failed_over(target, &origin, &state)?,
+    }
     // A mirror of the same bucket has other data.
     origin.identity.push_str("/copy");
     let mut receiver = Receiver::inspect(to, origin).await?;
@@ -39,7 +53,17 @@ pub(crate) async fn restore(
             "ozone: warning: {to} gets no grants of a policy or of prefix ACLs, because those of {target} may be newer than its failover"
         );
     }
-    let is_older = |it: &MirrorRound| it.source_id != last.source_id;
+    let is_older = |it: &MirrorRound| it.source_id != wanted.source_id;
+    if name.is_some()
+        && receiver
+            .complete()
+            .or(receiver.pending())
+            .is_some_and(is_older)
+    {
+        return Err(MirrorError::Refused(format!(
+            "{to} has a part of another round: name a new bucket, and delete this one after `ozone mirror failover --force`"
+        )));
+    }
     if receiver.pending().is_some_and(is_older) {
         if to.info().await?.used_namespace() == 0 {
             // The interruption may have preceded the restrictions of that round, which `target` may have lifted since.
@@ -52,7 +76,7 @@ pub(crate) async fn restore(
         }
     }
     let begun = receiver.complete().or(receiver.pending());
-    let copied = begun.cloned().unwrap_or(last);
+    let copied = begun.cloned().unwrap_or(wanted);
     let hold = format!("mirror-restore:{}", receiver.id());
     if receiver.complete().is_none() {
         let objects = target.client.objects();
@@ -87,6 +111,25 @@ async fn last_round(target: &Bucket) -> Result<(MirrorRound, Origin, MirrorState
     }
     Err(MirrorError::Refused(format!(
         "{target} completes rounds faster than its settings can be read: stop its mirror until the restore has begun"
+    )))
+}
+
+/// Returns an earlier round of `target` as a copy records it, and the protections of its time. The round may have a file that
+/// the owner has deleted before lifting a restriction.
+async fn earlier_round(target: &Bucket, name: &str) -> Result<(MirrorRound, Protections)> {
+    let kept = target.earlier_rounds(None).await?;
+    if kept.iter().any(|it| it.snapshot == name) {
+        let Some((protections, state)) = Protections::of_round(target, name).await? else {
+            return Err(MirrorError::Refused(format!(
+                "the OMs of {target} cannot show the settings of an earlier round: upgrade them, or clone its snapshot"
+            )));
+        };
+        if let Some(round) = state.complete.filter(|it| it.snapshot == name) {
+            return Ok((reversed(round), protections));
+        }
+    }
+    Err(MirrorError::Refused(format!(
+        "{target} has no such round: `ozone mirror status` lists them"
     )))
 }
 

@@ -53,7 +53,9 @@ pub async fn restore(
     let meter = Meter::new(choices.bandwidth);
     let mut round = match from {
         Destination::Store(url) => take_over(|| store::restore(url, name, to, &meter)).await?,
-        Destination::Bucket(target) => take_over(|| recovery::restore(target, to, &meter)).await?,
+        Destination::Bucket(target) => {
+            take_over(|| recovery::restore(target, name, to, &meter)).await?
+        }
     };
     round.skipped += meter.skipped();
     meter.report(&round, choices.render)?;
@@ -109,6 +111,7 @@ pub async fn mirror(
             match target {
                 Destination::Bucket(target) => {
                     let mut receiver = Receiver::inspect(target, Origin::of(source).await?).await?;
+                    receiver.keep_for(options.keep_for);
                     if let Some(findings) = repair {
                         receiver.repair(findings);
                     }
@@ -178,7 +181,13 @@ pub async fn status(target: &Destination, render: Render) -> Result<()> {
     match target {
         Destination::Bucket(bucket) => {
             let state = Fence::read(bucket).await?.existing()?;
-            print_state(&state, &[], bucket.client.config().clock.wall_ms(), render)
+            let earlier = bucket.earlier_rounds(state.complete.as_ref()).await?;
+            print_state(
+                &state,
+                &earlier,
+                bucket.client.config().clock.wall_ms(),
+                render,
+            )
         }
         Destination::Store(url) => {
             let (state, earlier) = store::state(url).await?;

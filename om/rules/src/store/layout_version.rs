@@ -87,6 +87,8 @@ pub enum Feature {
     Journal,
     /// A bucket can keep deleted and replaced files.
     Undelete,
+    /// The target of a mirror records how long it keeps earlier rounds.
+    MirrorHistory,
     /// A new bucket keeps deleted files by default.
     DefaultUndelete,
     /// The entry of a kept file in a filesystem bucket lists all its former directories.
@@ -117,6 +119,7 @@ impl Feature {
     /// Returns the first layout with this feature. Logs hold these numbers, so they never change.
     pub const fn layout(self) -> LayoutVersion {
         LayoutVersion(match self {
+            Self::MirrorHistory => 19,
             Self::CopiedAclBits
             | Self::BorrowedMaps
             | Self::TemporaryVersions

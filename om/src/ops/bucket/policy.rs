@@ -1,5 +1,6 @@
 //! SetBucketPolicy and GetBucketPolicy.
 
+use ozone_proto::namespace::BucketRow;
 use ozone_proto::om::{
     GetBucketPolicyRequest, GetBucketPolicyResponse, SetBucketPolicyRequest,
     SetBucketPolicyResponse, Status,
@@ -14,7 +15,7 @@ use crate::leader::Leader;
 use crate::ops::credentials::accounts;
 use crate::ops::operation::{
     LeaseEffects, Operation, Prepare, ReadOperation, Rights, RowBound, Space, Targets, Verb,
-    WriteOperation,
+    WriteOperation, check_rights,
 };
 use crate::ops::rights::check_access::revoke_guards;
 use crate::replica::Replica;
@@ -22,6 +23,8 @@ use crate::state::apply::Apply;
 use crate::state::journal;
 use crate::state::namespace;
 use crate::state::principal::Principal;
+use crate::state::reads::key_info;
+use crate::state::snapshots;
 use crate::state::target::Target;
 use crate::store::rows::Rows;
 
@@ -128,27 +131,48 @@ impl Operation for GetBucketPolicyRequest {
 
 impl ReadOperation for GetBucketPolicyRequest {
     fn read(&self, rows: &impl Rows) -> Result<Self::Reply> {
-        let rules = rules::of(
-            rows,
-            &namespace::bucket(rows, &self.volume_name, &self.bucket_name)?,
-        )?;
-        Ok(GetBucketPolicyResponse {
-            is_public: rules.policy.as_ref().map(policy::is_public),
-            has_prefix_acls: Some(!rules.prefixes.is_empty()),
-            document: rules.policy.map(|_| rules.policy_text),
-            prefix_acls: rules.prefixes,
-            enforces_acls: None,
-            bucket_of_snapshot: None,
-        })
+        let bucket = namespace::bucket(rows, &self.volume_name, &self.bucket_name)?;
+        rules_of(rows, &bucket)
     }
 
     async fn complete(
         &self,
         reply: &mut Self::Reply,
         replica: &Replica,
-        _: Option<&Principal>,
+        principal: Option<&Principal>,
     ) -> Result<()> {
+        if let Some(name) = self.snapshot.clone() {
+            let (request, principal) = (self.clone(), principal.cloned());
+            let state = replica.state.clone();
+            let found = replica.read(move |store| {
+                let live = store.view();
+                // Since the first check, the name may have come to mean another bucket.
+                if let Some(principal) = principal {
+                    check_rights(&principal, &request, &live)?;
+                }
+                let row =
+                    snapshots::find(&live, &request.volume_name, &request.bucket_name, &name)?;
+                let rows = state.checkpoints.open(&row, &live)?;
+                let bucket = namespace::bucket(&rows, &row.volume, &row.bucket)?;
+                let mut found = rules_of(&rows, &bucket)?;
+                found.bucket_of_snapshot = Some(Box::new(key_info::bucket(bucket)));
+                Ok(found)
+            });
+            *reply = found.await?;
+        }
         reply.enforces_acls = Some(replica.enforces_acls());
         Ok(())
     }
+}
+
+fn rules_of(rows: &impl Rows, bucket: &BucketRow) -> Result<GetBucketPolicyResponse> {
+    let rules = rules::of(rows, bucket)?;
+    Ok(GetBucketPolicyResponse {
+        is_public: rules.policy.as_ref().map(policy::is_public),
+        has_prefix_acls: Some(!rules.prefixes.is_empty()),
+        document: rules.policy.map(|_| rules.policy_text),
+        prefix_acls: rules.prefixes,
+        enforces_acls: None,
+        bucket_of_snapshot: None,
+    })
 }

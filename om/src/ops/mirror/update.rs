@@ -76,6 +76,9 @@ impl WriteOperation for UpdateMirrorRequest {
             check_skips(&bucket, state)?;
             let carried = bucket.mirror.as_ref().and_then(|it| it.carried.clone());
             state.carried = Some(state.carried.take().or(carried).unwrap_or_default());
+            let keep_ms = bucket.mirror.as_ref().and_then(|it| it.keep_ms);
+            let has_history = apply.command.layout.has(Feature::MirrorHistory);
+            state.keep_ms = state.keep_ms.or(keep_ms).filter(|_| has_history);
             state.has_drafts = true;
             state.token = apply.index;
             if state.began == 0 {

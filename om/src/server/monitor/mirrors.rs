@@ -14,6 +14,9 @@ use crate::state::namespace;
 use crate::store::rows::Rows;
 use crate::tables;
 
+/// The hold of an earlier round that a target keeps. No later round depends on such a snapshot.
+const HISTORY_HOLD: &str = "mirror-history";
+
 /// Returns the hold that belongs to the snapshot `mirror-<id>-<round>-<random>`.
 fn hold_of(snapshot: &str) -> Option<String> {
     let (id, rest) = snapshot.strip_prefix("mirror-")?.split_once('-')?;
@@ -28,6 +31,9 @@ pub(super) fn lagging(rows: &impl Rows, now_ms: u64, max_lag: Duration) -> Resul
     for (_, row) in tables::SNAPSHOT_INFO.scan(rows, &Keys::all(), MAX_ROWS)? {
         if let Some(hold) = hold_of(&row.name) {
             let held = row.holds.iter().find(|it| it.name == hold);
+            if held.is_none() && row.holds.iter().any(|it| it.name == HISTORY_HOLD) {
+                continue;
+            }
             let (is_released, skipped) = (held.is_none(), held.map_or(0, |it| it.skipped));
             let snapshots = mirrors.entry((row.volume, row.bucket, hold)).or_default();
             snapshots.push((

@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use clap::ValueEnum;
-use ozone_client::proto::{CarriedSettings, InodeRow, MirrorRound, PrefixAcl};
+use ozone_client::proto::{CarriedSettings, InodeRow, MirrorRound, MirrorState, PrefixAcl};
+use ozone_client::wire::om::GetBucketPolicyResponse;
 use ozone_client::wire::settings::{BucketSetting, SettingKind};
 use prost::Message;
 
@@ -128,24 +129,49 @@ impl Protections {
     }
 
     pub(crate) async fn read(bucket: &Bucket) -> Result<Self> {
-        let mut found = Self::of_settings(bucket.info().await?.settings);
+        let settings = bucket.info().await?.settings;
         if bucket.waived.contains(&Protection::Policy) {
-            return Ok(found);
+            return Ok(Self::of_settings(settings));
         }
-        let rules = bucket
-            .client
-            .objects()
-            .bucket_policy(&bucket.volume, &bucket.name)
-            .await?;
+        let objects = bucket.client.objects();
+        let rules = objects.bucket_policy(&bucket.volume, &bucket.name).await?;
+        let mut found = Self::with_rules(bucket, settings, rules)?;
+        if found.enforces_acls == Some(true) {
+            found.volume = Some(VolumeAccess::read(bucket).await?);
+        }
+        Ok(found)
+    }
+
+    /// Returns the protections and the state that a target had when it completed the round `snapshot`, before that round
+    /// relaxed it. Returns `None` if its OMs are of release 0.6.0.
+    pub(crate) async fn of_round(
+        target: &Bucket,
+        snapshot: &str,
+    ) -> Result<Option<(Self, MirrorState)>> {
+        let objects = target.client.objects();
+        let mut rules = objects.policy_of_snapshot(target.name(), snapshot).await?;
+        let Some(info) = rules.bucket_of_snapshot.take() else {
+            return Ok(None);
+        };
+        let found = match target.waived.contains(&Protection::Policy) {
+            true => Self::of_settings(info.settings),
+            false => Self::with_rules(target, info.settings, rules)?,
+        };
+        Ok(Some((found, *info.mirror.unwrap_or_default())))
+    }
+
+    fn with_rules(
+        bucket: &Bucket,
+        settings: Vec<BucketSetting>,
+        rules: GetBucketPolicyResponse,
+    ) -> Result<Self> {
+        let mut found = Self::of_settings(settings);
         (found.denials, found.grants) = policy::split(rules.document()).map_err(|error| {
             MirrorError::Refused(format!(
                 "cannot read the policy of {bucket}: {error}. Set it again, or add --waive policy"
             ))
         })?;
         (found.prefixes, found.enforces_acls) = (rules.prefix_acls, rules.enforces_acls);
-        if found.enforces_acls == Some(true) {
-            found.volume = Some(VolumeAccess::read(bucket).await?);
-        }
         found.prefixes.sort_by(|a, b| a.prefix.cmp(&b.prefix));
         // Each cluster resolves the names itself.
         for entry in found.prefixes.iter_mut().flat_map(|it| &mut it.acls) {

@@ -11,6 +11,7 @@ mod writer;
 use std::collections::HashSet;
 use std::future::ready;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -30,6 +31,7 @@ use self::writer::{Torn, Writer};
 use crate::bucket::{Bucket, hold_of, if_found};
 use crate::compare;
 use crate::error::{MirrorError, Result};
+use crate::history;
 use crate::meter::Meter;
 use crate::protection::{self, Carrier, Protections};
 use crate::resync::RoundOptions;
@@ -108,6 +110,9 @@ pub(crate) struct Receiver<'a> {
     torn: Torn,
     /// In a failback, the number of files that the mirror had skipped before the failover.
     failback: Option<u64>,
+    /// How long earlier rounds stay, if the operator changes that.
+    chosen_keep_ms: Option<u64>,
+    default_keep_ms: u64,
     pub(crate) carrier: Carrier,
 }
 
@@ -133,9 +138,16 @@ impl<'a> Receiver<'a> {
             unmarked: HashSet::new(),
             torn: Torn::default(),
             failback: None,
+            chosen_keep_ms: None,
+            default_keep_ms: history::default_keep_ms(&info),
             fence: Fence::new(bucket, info.mirror),
             origin,
         })
+    }
+
+    /// Changes how long earlier rounds stay. The target records that with the next round.
+    pub(crate) fn keep_for(&mut self, time: Option<Duration>) {
+        self.chosen_keep_ms = time.map(|it| it.as_millis() as u64);
     }
 
     /// Makes the rounds those of a failback. They skip no file, because the mirror would then overwrite it with the older one.
@@ -220,7 +232,16 @@ impl<'a> Receiver<'a> {
                     .state(MirrorPhase::Receiving, self.complete().cloned())
             },
         };
-        self.fence.set(Some(state)).await?;
+        let keep_ms = self.chosen_keep_ms;
+        self.fence
+            .set(Some(MirrorState { keep_ms, ..state }))
+            .await?;
+        if keep_ms.is_some() && self.fence.existing()?.keep_ms != keep_ms {
+            report!(
+                "ozone: warning: {} cannot remember --keep-for: repeat the option until the upgrade of its cluster is finalized",
+                self.fence.bucket
+            );
+        }
         self.carrier.tighten(&mut self.fence).await
     }
 
@@ -312,10 +333,24 @@ impl<'a> Receiver<'a> {
             skipped,
             ..round.record()
         };
+        let (bucket, recorded) = (self.fence.bucket, self.fence.existing()?.keep_ms);
+        let keep_ms = self
+            .chosen_keep_ms
+            .or(recorded)
+            .unwrap_or(self.default_keep_ms);
+        // The receiver of a failback becomes the source again, where no round would expire its history.
+        let is_kept = self.failback.is_none() && keep_ms > 0;
+        // The record of a partial round has no time.
+        if let Some(previous) = self.complete().filter(|it| is_kept && it.created_ms > 0) {
+            bucket.keep_round(previous).await?;
+        }
         self.fence.finish(record.clone(), hold_of(&self.id)).await?;
         self.damaged.clear();
         self.unmarked.clear();
-        self.fence.bucket.prune(&self.id, &record).await?;
+        bucket.prune(&self.id, &record).await?;
+        if self.failback.is_none() {
+            bucket.expire_rounds(&record, keep_ms).await?;
+        }
         Ok(record)
     }
 

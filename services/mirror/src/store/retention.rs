@@ -1,39 +1,18 @@
 //! Decides which earlier rounds stay restorable, and when the garbage of a collection can be deleted.
 
-use ozone_common::clock::implausible_ms;
-
 use super::format::{Collection, Manifest, Tree};
 use crate::bucket::number_of;
-
-const MAX_EARLIER_ROUNDS: usize = 100;
+use crate::history;
 
 impl Manifest {
-    /// Makes `tree` the last complete round. An earlier one ages from the time of its successor, so that the first round
-    /// after a long pause does not end it. A jump of the clock looks like such a pause, so the longest implausible gap
-    /// counts towards no age.
+    /// Makes `tree` the last complete round.
     pub(super) fn advance(&mut self, tree: Tree) {
-        let time = |it: &Tree| it.stored_ms.unwrap_or(it.round.created_ms);
-        let now_ms = time(&tree);
         let rounds = &mut self.earlier;
         rounds.extend(self.complete.take());
         rounds.push(tree);
-        let is_old = |at: &usize| {
-            let jump_ms = rounds[*at..]
-                .windows(2)
-                .map(|it| (time(&it[0]), time(&it[1])))
-                .filter(|(from, to)| implausible_ms(*from, *to, 0) > 0)
-                .map(|(from, to)| to - from)
-                .max();
-            now_ms.saturating_sub(time(&rounds[*at]) + jump_ms.unwrap_or(0)) >= self.keep_ms
-        };
-        let expired = (1..rounds.len()).take_while(is_old).count();
-        rounds.drain(..expired);
-        let gap_without = |at: &usize| time(&rounds[at + 1]).abs_diff(time(&rounds[at - 1]));
-        if rounds.len() > MAX_EARLIER_ROUNDS + 1
-            && let Some(at) = (1..rounds.len() - 1).min_by_key(gap_without)
-        {
-            rounds.remove(at);
-        }
+        history::expire(rounds, self.keep_ms, |it| {
+            it.stored_ms.unwrap_or(it.round.created_ms)
+        });
         (self.complete, self.pending) = (rounds.pop(), None);
         // The garbage of a collection includes that of all earlier ones.
         self.collections
@@ -68,7 +47,7 @@ mod tests {
             Vec::from_iter(manifest.earlier.iter().map(|it| it.round.created_ms))
         };
         for now_ms in 1..3000 {
-            assert!(advance(now_ms).len() <= MAX_EARLIER_ROUNDS);
+            assert!(advance(now_ms).len() <= history::MAX_EARLIER_ROUNDS);
         }
         let times = [advance(3000), vec![3000]].concat();
         assert!(times[0] <= 2000 && times[1] > 2000, "{times:?}");

@@ -21,19 +21,17 @@ use super::sender::{Sender, plain_text_refusal};
 use super::survey::mark_losses;
 use crate::bucket::Bucket;
 use crate::error::{MirrorError, Result};
+use crate::history;
 use crate::protection::Protections;
 use crate::resync::RoundOptions;
 use crate::source::Round;
 use crate::target::{Target, id_of};
 use crate::verify::Findings;
 
-/// How long a new mirror keeps earlier rounds. Without them, the round after a wrong `rm` would replace the only copy.
-const DEFAULT_KEEP_FOR: Duration = Duration::from_hours(7 * 24);
-
-/// The options of a mirror to an S3 store.
+/// The choices of how a target stores the rounds of a mirror.
 #[derive(Debug, Clone, Copy)]
 pub struct StoreOptions {
-    /// Whether encrypted files may reach the store as plain text.
+    /// Whether encrypted files may reach an S3 store as plain text.
     pub decrypt: bool,
     /// How long earlier rounds stay, if that is to change.
     pub keep_for: Option<Duration>,
@@ -73,9 +71,7 @@ pub(crate) async fn open(url: &str, source: &Bucket, options: StoreOptions) -> R
         }
         head.manifest.mirror = id_of([&identity, &format!("{}/{}", store.endpoint, store.prefix)]);
         head.manifest.source = identity;
-        if !bucket.metadata.contains(&gdpr_flag()) {
-            head.manifest.keep_ms = DEFAULT_KEEP_FOR.as_millis() as u64;
-        }
+        head.manifest.keep_ms = history::default_keep_ms(&bucket);
     } else if head.manifest.source != identity {
         return Err(store.refusal(format!(
             "has other data, from {}: name a new prefix",

@@ -1,5 +1,6 @@
 //! `ozone mirror` between buckets, and with S3 stores.
 
+mod history;
 pub(crate) mod imports;
 pub(crate) mod rounds;
 
@@ -122,6 +123,29 @@ pub(crate) fn snapshots(bucket: &Path) -> Vec<String> {
         .lines()
         .map(str::to_owned)
         .collect()
+}
+
+/// Returns the earlier rounds that the status of the target `bucket` lists.
+pub(crate) fn earlier(cluster: &impl Host, bucket: &str) -> Vec<String> {
+    let status = mirror(cluster, &format!("status {bucket}"));
+    let rounds = status["earlier"].as_array().unwrap().iter();
+    Vec::from_iter(rounds.map(|it| it["snapshot"].as_str().unwrap().to_owned()))
+}
+
+/// Returns the snapshots of a target that are not among its [`earlier`] rounds.
+pub(crate) fn without_history(cluster: &impl Host, target: &Path) -> Vec<String> {
+    let [volume, bucket] = [target.parent().unwrap(), target].map(|it| it.file_name().unwrap());
+    let kept = earlier(
+        cluster,
+        &format!("{}/{}", volume.display(), bucket.display()),
+    );
+    let mut names = snapshots(target);
+    assert!(
+        kept.iter().all(|it| names.contains(it)),
+        "{kept:?} {names:?}"
+    );
+    names.retain(|it| !kept.contains(it));
+    names
 }
 
 pub(crate) fn assert_equal(source: &Path, target: &Path, when: &str) {

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use super::{MIB, RUN};
 use crate::mirrors::{
     TREE, assert_equal, assert_refused, command, exiting_with, mirror, script, snapshots,
+    without_history,
 };
 
 const ARCHIVE: &str = "run vol/source s3://store/m";
@@ -263,7 +264,13 @@ fn verify_names_and_repairs_a_file_that_the_target_has_lost() {
     );
     mirror(&site, VERIFY);
     assert_equal(&source, &target, "after the repair");
-    assert_eq!((snapshots(&source).len(), snapshots(&target).len()), (1, 1));
+    assert_eq!(
+        (
+            snapshots(&source).len(),
+            without_history(&site, &target).len()
+        ),
+        (1, 1)
+    );
     site.0.kill9();
 }
 

@@ -15,7 +15,7 @@ use std::process::Stdio;
 use super::{MIB, MOVES, RUN, mirrored};
 use crate::mirrors::{
     Host, PATIENCE, Running, TREE, assert_equal, command, exiting_with, interrupt, mirror,
-    mirrored_on, script, snapshots,
+    mirrored_on, script, snapshots, without_history,
 };
 
 /// Stands for the address of the proxy in a command line or a marker.
@@ -124,7 +124,13 @@ fn a_mirror_continues_a_round_that_began_late() {
     interrupt(&cluster, RUN, &target.join("new"));
     assert!(next.finish());
     assert_equal(&source, &target, "after the round");
-    assert_eq!((snapshots(&source).len(), snapshots(&target).len()), (1, 1));
+    assert_eq!(
+        (
+            snapshots(&source).len(),
+            without_history(&cluster, &target).len()
+        ),
+        (1, 1)
+    );
 }
 
 #[test]

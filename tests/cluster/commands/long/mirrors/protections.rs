@@ -198,6 +198,32 @@ fn a_resumed_restore_keeps_a_restriction_that_a_later_round_has_lifted() {
 }
 
 #[test]
+fn the_copy_of_an_earlier_round_has_the_restrictions_of_its_time() {
+    let OwnStore(cluster, s3) = &start("obs");
+    call(s3, "PUT", "/source/payroll", "secret");
+    set_policy(s3, "source", &[("Allow", "*"), ("Deny", "payroll")]);
+    mirror(cluster, RUN);
+    let round = mirror(cluster, RUN);
+    call(s3, "DELETE", "/source/payroll", "");
+    set_policy(s3, "source", &[("Allow", "*")]);
+    mirror(cluster, RUN);
+
+    let name = round["snapshot"].as_str().unwrap();
+    mirror(
+        cluster,
+        &format!("restore s3v/target s3v/copy --round {name}"),
+    );
+    assert_eq!(get(s3, "/copy/payroll"), "secret");
+    let guest = S3::of(cluster, "guest");
+    assert_eq!(guest.call("GET", "/copy/payroll", b"").status, 403);
+    let policy = get(s3, "/copy?policy");
+    assert!(
+        policy.contains("Allow") && policy.contains("Deny"),
+        "{policy}"
+    );
+}
+
+#[test]
 fn a_restore_after_a_failover_gets_no_looser_settings_than_its_round() {
     let OwnStore(cluster, s3) = &start("obs");
     call(s3, "PUT", "/source/payroll", "secret");

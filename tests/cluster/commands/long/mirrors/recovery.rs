@@ -7,7 +7,7 @@ use ozone_tests::wait::wait_for;
 use super::{MOVES, RUN, mirrored};
 use crate::mirrors::{
     PATIENCE, assert_equal, assert_refused, command, exiting_with, interrupt, mirror, script,
-    snapshots,
+    snapshots, without_history,
 };
 
 const FAILBACK: &str = "failback vol/target vol/source";
@@ -53,7 +53,13 @@ fn a_failover_undoes_a_partial_round_and_a_failback_returns_the_changes() {
     script(&source, "echo >again; mv moved a/back");
     assert_eq!(mirror(&cluster, RUN)["bytes"], 1);
     assert_equal(&source, &target, "after the next round");
-    assert_eq!((snapshots(&source).len(), snapshots(&target).len()), (2, 1));
+    assert_eq!(
+        (
+            snapshots(&source).len(),
+            without_history(&cluster, &target).len()
+        ),
+        (2, 1)
+    );
 }
 
 #[test]
@@ -77,7 +83,7 @@ fn a_lost_source_is_restored_or_replaced() {
     script(&heir, "echo >again");
     assert_eq!(mirror(&cluster, "run vol/heir vol/target")["bytes"], 1);
     assert_equal(&heir, &target, "after the next round");
-    assert_eq!(snapshots(&target).len(), 1);
+    assert_eq!(without_history(&cluster, &target).len(), 1);
 }
 
 #[test]
@@ -103,7 +109,7 @@ fn a_restore_can_be_repeated_until_it_has_released_all_its_holds() {
         .split('"')
         .find(|it| it.starts_with("mirror-restore:"));
     script(&source, MOVES);
-    let round = mirror(&cluster, RUN);
+    let round = mirror(&cluster, &format!("{RUN} --keep-for 0s"));
     // The date makes the command fail after its copy, when the snapshot of that copy is gone.
     let (newer, hold) = (round["snapshot"].as_str().unwrap(), hold.unwrap());
     cluster.sh(&format!(

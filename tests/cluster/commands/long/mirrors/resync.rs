@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 
 use super::{MIB, RUN};
 use crate::mirrors::{
-    PATIENCE, TREE, assert_equal, assert_refused, interrupt, mirror, script, snapshots, start_until,
+    PATIENCE, TREE, assert_equal, assert_refused, interrupt, mirror, script, snapshots,
+    start_until, without_history,
 };
 
 const ARCHIVE: &str = "run vol/source s3://store/m";
@@ -58,7 +59,13 @@ fn an_older_target_gets_only_the_differences() {
     script(&source, "mv large moved; echo >again");
     assert_eq!(sent(&site, RUN), 1);
     assert_equal(&source, &target, "after the next round");
-    assert_eq!((snapshots(&source).len(), snapshots(&target).len()), (1, 2));
+    assert_eq!(
+        (
+            snapshots(&source).len(),
+            without_history(&site, &target).len()
+        ),
+        (1, 2)
+    );
 }
 
 #[test]
@@ -72,7 +79,13 @@ fn entries_that_the_source_lacks_need_consent_and_stay_in_a_snapshot() {
     write_unsplit(&source.join("new"), &bytes(3, 6 * MIB)).unwrap();
     assert_refused(&site, RUN, "/gone/deep/saved");
     assert_same(&before, &capture(&target), "after the refusal");
-    assert_eq!((snapshots(&source).len(), snapshots(&target).len()), (0, 1));
+    assert_eq!(
+        (
+            snapshots(&source).len(),
+            without_history(&site, &target).len()
+        ),
+        (0, 1)
+    );
 
     // At this rate, the wait would end before the bytes of the large files were compared.
     let line = format!("{RUN} --discard-changes --bandwidth 50KiB");
@@ -92,7 +105,13 @@ fn a_failback_returns_lost_files_and_protects_unmirrored_ones() {
     script(&source, "rm gone/lost; echo 3 >two");
     script(&target, &format!("{EDIT}; echo 4 >two"));
     assert_refused(&site, FAILBACK, "[\"/two\"]");
-    assert_eq!((snapshots(&source).len(), snapshots(&target).len()), (0, 1));
+    assert_eq!(
+        (
+            snapshots(&source).len(),
+            without_history(&site, &target).len()
+        ),
+        (0, 1)
+    );
 
     script(&source, "echo 4 >two");
     let expected = capture(&target);
@@ -101,7 +120,13 @@ fn a_failback_returns_lost_files_and_protects_unmirrored_ones() {
     script(&source, "echo >again");
     assert_eq!(sent(&site, RUN), 1);
     assert_equal(&source, &target, "after the next round");
-    assert_eq!((snapshots(&source).len(), snapshots(&target).len()), (2, 1));
+    assert_eq!(
+        (
+            snapshots(&source).len(),
+            without_history(&site, &target).len()
+        ),
+        (2, 1)
+    );
 }
 
 #[test]

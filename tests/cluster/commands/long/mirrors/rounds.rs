@@ -16,7 +16,7 @@ use super::{MIB, MOVES, RUN, await_size, mirrored};
 use crate::mirrors::rounds::delete_held;
 use crate::mirrors::{
     PATIENCE, TREE, assert_equal, assert_refused, exiting_with, interrupt, mirror, mirrored_on,
-    run_line, script, site_of, snapshots, start_until,
+    run_line, script, site_of, snapshots, start_until, without_history,
 };
 
 #[test]
@@ -36,7 +36,10 @@ fn rounds_between_secure_clusters_send_only_changes() {
         let name = figures["snapshot"].as_str().unwrap();
         assert_equal(&source, &target, when);
         assert_equal(&source, &target.join(".snapshot").join(name), when);
-        assert_eq!([snapshots(&source), snapshots(&target)], [[name]; 2]);
+        assert_eq!(
+            [snapshots(&source), without_history(&far, &target)],
+            [[name]; 2]
+        );
         figures["bytes"].as_u64().unwrap()
     };
     script(&source, TREE);

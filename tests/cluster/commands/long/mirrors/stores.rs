@@ -215,7 +215,6 @@ fn kept_rounds_outlast_an_attack_and_collections_until_they_expire() {
     write(&site.source, "large", 1, 6 * MIB);
     let good = capture(&site.source);
     assert_refused(&site, &format!("{RUN} --keep-for 7"), "not a duration");
-    assert_refused(&site, "run vol/source vol/near --keep-for 7d", "schedule");
     // A new mirror keeps its rounds without an option.
     let first = mirror(&site, RUN);
     let part = site.source.with_file_name("resumed").join("large");

@@ -210,7 +210,8 @@ impl Run {
             self.clock.shift(self.hours);
             self.record_snapshot();
         }
-        self.cluster.succeed_line("mirror run vol/data vol/target");
+        self.cluster
+            .succeed_line("mirror run vol/data vol/target --keep-for 0s");
     }
 
     /// Lets the data become cold, checks its space, and reads all of it through a new mount.
