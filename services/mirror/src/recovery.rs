@@ -42,7 +42,20 @@ pub(crate) async fn restore(
             }
             (wanted, origin.protections) = (round, strictest);
         }
-        None => has_other_grants = check_failed_over(target, &origin, &state)?,
+        None if matches!(state.phase(), MirrorPhase::FailedOver | MirrorPhase::Frozen) => {
+            has_other_grants = check_failed_over(target, &origin, &state)?;
+            match Protections::of_round(target, &wanted.snapshot).await? {
+                Some((then, recorded)) => {
+                    let carried = recorded.carried.unwrap_or_default();
+                    origin.protections =
+                        origin.protections.with_own_restrictions_of(then, &carried);
+                }
+                None => report!(
+                    "ozone: warning: the OMs of {target} are too old to show the restrictions that it had of its own before the failover: check the policy and the settings of {to}"
+                ),
+            }
+        }
+        None => {}
     }
     // A mirror of the same bucket has other data.
     origin.identity.push_str("/copy");
@@ -133,18 +146,17 @@ async fn earlier_round(target: &Bucket, name: &str) -> Result<(MirrorRound, Prot
     )))
 }
 
-/// Refuses a failed-over target that lacks a restriction of its last round. Returns whether it may have other grants.
+/// Refuses a failed-over target that lacks a restriction that its last round has carried. Returns whether it may have other grants.
 ///
 /// Suppose that the owner deletes `payroll` after the failover, and then lifts the public access block. The round still has
-/// `payroll`, but the state has only a digest of the block, from which no copy can get it back.
+/// `payroll`. The state has only a digest of the block, and the round may have changed the block after its snapshot.
 fn check_failed_over(target: &Bucket, origin: &Origin, state: &MirrorState) -> Result<bool> {
     const OF_ACCESS: [Protection; 3] = [
         Protection::Policy,
         Protection::PublicAccessBlock,
         Protection::Ownership,
     ];
-    let is_open = matches!(state.phase(), MirrorPhase::FailedOver | MirrorPhase::Frozen);
-    if !is_open || OF_ACCESS.iter().all(|it| target.waived.contains(it)) {
+    if OF_ACCESS.iter().all(|it| target.waived.contains(it)) {
         return Ok(false);
     }
     let carried = state.carried.clone().unwrap_or_default();

@@ -193,6 +193,20 @@ impl Protections {
         merge::strictest(self, earlier)
     }
 
+    /// Adds the settings and Denys that a target had `then` and that no mirror had `carried` there. The grants stay.
+    pub(crate) fn with_own_restrictions_of(
+        self,
+        mut then: Self,
+        carried: &CarriedSettings,
+    ) -> Self {
+        then.settings
+            .retain(|it| !carried.restrictions.contains(&digest(it)));
+        then.denials
+            .retain(|it| !carried.restrictions.contains(&digest(it)));
+        (then.grants, then.prefixes) = (self.grants.clone(), self.prefixes.clone());
+        self.restricted_by(&then)
+    }
+
     /// Whether each setting and Deny that a mirror has `carried` is unchanged.
     pub(crate) fn has_restrictions_of(&self, carried: &CarriedSettings) -> bool {
         let settings = self.settings.iter().map(digest);

@@ -243,6 +243,30 @@ fn a_restore_after_a_failover_gets_no_looser_settings_than_its_round() {
 }
 
 #[test]
+fn a_restore_after_a_failover_keeps_the_restrictions_that_the_target_had_of_its_own() {
+    let OwnStore(cluster, s3) = &start("obs");
+    cluster.sh("bucket create --layout obs s3v/target");
+    set_policy(s3, "target", &[("Deny", "payroll")]);
+    let block = "<PublicAccessBlockConfiguration><IgnorePublicAcls>true</IgnorePublicAcls></PublicAccessBlockConfiguration>";
+    call(s3, "PUT", "/target?publicAccessBlock", block);
+    for key in ["open", "payroll"] {
+        call(s3, "PUT", &format!("/source/{key}"), key);
+    }
+    set_policy(s3, "source", &[("Allow", "*")]);
+    mirror(cluster, RUN);
+    mirror(cluster, "failover s3v/target");
+    call(s3, "DELETE", "/target/payroll", "");
+    call(s3, "DELETE", "/target?publicAccessBlock", "");
+    set_policy(s3, "target", &[("Allow", "*")]);
+
+    mirror(cluster, "restore s3v/target s3v/copy");
+    let guest = S3::of(cluster, "guest");
+    let statuses = ["/copy/open", "/copy/payroll"].map(|it| guest.call("GET", it, b"").status);
+    assert_eq!(statuses, [200, 403]);
+    assert!(get(s3, "/copy?publicAccessBlock").contains("<IgnorePublicAcls>true"));
+}
+
+#[test]
 fn a_key_that_the_source_gets_later_encrypts_the_appends_at_the_target() {
     let OwnStore(cluster, s3) = &start("fso");
     let source = cluster.mountpoint().join("s3v/source");
