@@ -178,6 +178,12 @@ pub(super) fn refuse<R: Refuse>(op: &'static str, reply: R, error: &FsError) {
     if let (libc::EINVAL, FsError::Client(error)) = (errno, error) {
         tracing::info!(op, %error, "refused as invalid");
     }
+    // A bucket that looks empty can still have recoverable files or unfinished uploads.
+    if let FsError::Client(error) = error
+        && error.om_status() == Some(ozone_client::wire::om::Status::BucketNotEmpty)
+    {
+        tracing::warn!(op, %error, "the bucket stays");
+    }
     reply.refuse(Errno::from_i32(errno));
 }
 

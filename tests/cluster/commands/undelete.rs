@@ -333,3 +333,29 @@ fn a_relative_path_that_is_taken_for_an_address_gets_a_hint() {
         assert!(said.contains(&format!("give ./{path}")), "{said}");
     }
 }
+
+#[test]
+fn rm_rf_of_a_bucket_leaves_the_bucket_with_its_recoverable_files() {
+    let cluster = shared();
+    for layout in ["fso", "obs"] {
+        let (work, dir) = create_bucket(&cluster, layout);
+        write_durably(&dir.join("file"), b"text").unwrap();
+        let refused = fs::remove_dir_all(&dir).unwrap_err();
+        assert_eq!(refused.kind(), std::io::ErrorKind::DirectoryNotEmpty);
+        let remedy = format!("`ozone sh bucket delete /s3v/{work}`");
+        wait_for(Duration::from_secs(30), || {
+            let is_logged = cluster.log().contains(&remedy);
+            is_logged
+                .then_some(())
+                .ok_or("the log lacks the remedy".into())
+        });
+        undelete(&cluster, &format!("/s3v/{work}/file"));
+        assert_eq!(fs::read(dir.join("file")).unwrap(), b"text");
+
+        fs::remove_file(dir.join("file")).unwrap();
+        cluster.sh(&format!("bucket delete s3v/{work}"));
+        // The new bucket of that name has nothing to recover.
+        cluster.sh(&format!("bucket create --layout {layout} s3v/{work}"));
+        fs::remove_dir(&dir).unwrap();
+    }
+}

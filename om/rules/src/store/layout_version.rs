@@ -89,6 +89,8 @@ pub enum Feature {
     Undelete,
     /// The target of a mirror records how long it keeps earlier rounds.
     MirrorHistory,
+    /// A mount cannot remove a bucket that has recoverable files.
+    KeptBuckets,
     /// A new bucket keeps deleted files by default.
     DefaultUndelete,
     /// The entry of a kept file in a filesystem bucket lists all its former directories.
@@ -119,7 +121,7 @@ impl Feature {
     /// Returns the first layout with this feature. Logs hold these numbers, so they never change.
     pub const fn layout(self) -> LayoutVersion {
         LayoutVersion(match self {
-            Self::MirrorHistory => 19,
+            Self::MirrorHistory | Self::KeptBuckets => 19,
             Self::CopiedAclBits
             | Self::BorrowedMaps
             | Self::TemporaryVersions

@@ -3,7 +3,7 @@
 use ozone_model::prefixes::directory_id;
 use ozone_om_schema::ChildKey;
 use ozone_proto::ids::ObjectId;
-use ozone_proto::namespace::{DirRef, InodeRow, UnlinkRequest, UnlinkResponse};
+use ozone_proto::namespace::{BucketRow, DirRef, InodeRow, UnlinkRequest, UnlinkResponse};
 use ozone_proto::om::Status;
 
 use crate::access::rights::{Access, Mounts, Right};
@@ -21,6 +21,7 @@ use crate::state::namespace::{self, Level, Slot, StoredInode, kept_files, unlink
 use crate::state::target::Target;
 use crate::state::unfinished;
 use crate::state::usage;
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 impl Operation for UnlinkRequest {
@@ -150,7 +151,10 @@ fn remove_directory(
             Ok(namespace::directory(apply, dir)?.row)
         }
         (Slot::Bucket { volume, bucket }, _) => {
+            let row = namespace::bucket_entry(apply, volume, bucket)?;
+            // First, so that the reason for a bucket with entries is that it is not empty.
             bucket::delete::delete(apply, volume, bucket)?;
+            check_nothing_recoverable(apply, &row)?;
             Ok(namespace::directory(apply, dir)?.row)
         }
         (_, Level::Bucket { .. }) => {
@@ -166,6 +170,22 @@ fn remove_directory(
         }
         _ => Err(refuse::invalid("not a directory that can be removed")),
     }
+}
+
+/// Refuses the last step of an `rm -rf` of a bucket, which would free all the files that it has just deleted. The users of
+/// other interfaces ask for the deletion of a bucket as such.
+fn check_nothing_recoverable(apply: &Apply<'_>, bucket: &BucketRow) -> Result<()> {
+    let is_guarded = apply.command.session != 0
+        && apply.command.layout.has(Feature::KeptBuckets)
+        && bucket.undelete.is_some();
+    if !is_guarded || usage::kept::of_bucket(apply, bucket.id())?.names == 0 {
+        return Ok(());
+    }
+    let path = format!("/{}/{}", bucket.volume, bucket.name);
+    let message = format!(
+        "Bucket {path} has recoverable files: restore them with `ozone undelete {path}`, or delete them for good with `ozone sh bucket delete {path}`"
+    );
+    Err(OmError::refused(Status::BucketNotEmpty, message))
 }
 
 /// Removes the entry of a directory that the caller has found empty. Returns the parent's new row.

@@ -190,7 +190,9 @@ fn a_mount_outlives_kills_of_om_and_scm() {
     let mut cluster = Daemons::start(DaemonOptions::default());
     for server in [Daemon::Om, Daemon::Scm, Daemon::Om] {
         outage(&mut cluster, server);
-        fs::remove_dir_all(cluster.bucket("vol", "bucket")).unwrap();
+        let bucket = cluster.bucket("vol", "bucket");
+        cluster.succeed(&["sh", "bucket", "update", "vol/bucket", "--undelete", "off"]);
+        fs::remove_dir_all(bucket).unwrap();
     }
     cluster.stop_all();
 }
