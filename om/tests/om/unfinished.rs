@@ -3,7 +3,7 @@
 use ozone_om::state::{journal, namespace};
 use ozone_om::store::layout_version::Feature;
 use ozone_om::tables;
-use ozone_proto::journal::{JournalEntry, JournalOperation};
+use ozone_proto::journal::{JournalEntry, JournalOperation, ReadJournalRequest};
 use ozone_proto::namespace::batch_part::Change;
 use ozone_proto::namespace::*;
 use ozone_proto::om::Status;
@@ -251,4 +251,45 @@ fn a_write_is_announced_under_each_hard_link() {
     it.write(&file, 0);
     it.finish(&file);
     assert_eq!(it.writes(), ["b 3 ann", "a 3 ann", "c 3 ann"]);
+}
+
+#[test]
+fn a_change_that_omits_hard_links_gives_each_reader_one_gap() {
+    let before = Some(Feature::OmittedLinks.layout().0 - 1);
+    for (layout, names, expected) in [(None, 64, 0), (None, 70, 1), (before, 70, 0)] {
+        let mut it = Mount::new(false, layout);
+        let file = it.create("first");
+        let start = it.entries(JournalOperation::Create)[0].position;
+        for n in 1..names {
+            it.run(Body::Link(LinkRequest {
+                source: Some(file.clone()),
+                dir: Some(it.root),
+                name: format!("link{n:02}").into(),
+                ..Default::default()
+            }));
+        }
+        it.write(&file, 0);
+        it.finish(&file);
+        let store = it.om.state.store().unwrap();
+        let mut request = ReadJournalRequest {
+            volume: "vol".into(),
+            bucket: "bucket".into(),
+            path: format!("link{}", names - 1).into(),
+            after: start,
+            ..Default::default()
+        };
+        let (mut gaps, mut entries) = (0, Vec::new());
+        loop {
+            let page = ozone_om::access::journal::read(&store.view(), None, &request).unwrap();
+            gaps += usize::from(page.has_gap);
+            entries.extend(page.entries.iter().map(JournalEntry::operation));
+            request.after = page.next;
+            if page.is_at_end {
+                break;
+            }
+        }
+        assert_eq!(gaps, expected);
+        assert_eq!(entries[0], JournalOperation::Link, "earlier entries stay");
+        assert_eq!(entries.contains(&JournalOperation::Write), names == 64);
+    }
 }

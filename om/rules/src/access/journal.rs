@@ -77,6 +77,13 @@ pub fn read(
         if Some(response.entries.len()) == limit || slashes > MAX_SLASHES {
             return Ok(response);
         }
+        // Each reader gets the gap, because it may see only the omitted names. A gap precedes the entries of its page.
+        if entry.omits_links && entry.time_ms >= request.since_ms {
+            if response.next.is_some() {
+                return Ok(response);
+            }
+            response.has_gap = request.after.is_some();
+        }
         slashes += markers::prefixes(&entry.path).count();
         slashes += markers::prefixes(&entry.new_path).count();
         response.next = entry.position;

@@ -10,7 +10,6 @@
 use ozone_common::ids::SessionId;
 use ozone_om_schema::{FileId, UnfinishedKey};
 use ozone_proto::ids::ObjectId;
-use ozone_proto::journal::JournalOperation;
 use ozone_proto::namespace::{DirRef, InodeRef, InodeRow, UnfinishedRow};
 
 use crate::error::{Result, unless_refused};
@@ -58,9 +57,7 @@ pub fn on_change(apply: &mut Apply<'_>, file: &InodeRef, writer: &str) -> Result
     };
     if command.session == 0 {
         let found = named(apply, file)?;
-        return for_each_name(apply, found, |apply, at, row| {
-            journal::record(apply, JournalOperation::Write, at, row)
-        });
+        return announce(apply, found, None);
     }
     let old = tables::UNFINISHED.get(apply, &key)?;
     if old.is_none() && !journal::is_recording(apply, &dir)? {
@@ -98,29 +95,35 @@ pub fn finish(apply: &mut Apply<'_>, session: u64, file: &InodeRef) -> Result<()
         None => published(apply, &mark)?,
         found => found,
     };
-    for_each_name(apply, found, |apply, at, row| {
-        journal::record_finished(apply, at, row, mark.clone())
-    })
+    announce(apply, found, Some(&mark))
 }
 
-/// Visits the given name of a file, and then its other hard links, because S3 shows each as a key.
-fn for_each_name(
+/// Records a WRITE for the given name of a file, and then for its other hard links, because S3 shows each as a key.
+/// If those are too many, the first entry says so, and its readers get a gap.
+fn announce(
     apply: &mut Apply<'_>,
     found: Option<Named>,
-    visit: impl Fn(&mut Apply<'_>, (&DirRef, &[u8]), &InodeRow) -> Result<()>,
+    mark: Option<&UnfinishedRow>,
 ) -> Result<()> {
     let Some((dir, name, row)) = found else {
         return Ok(());
     };
-    visit(apply, (&dir, &name), &row)?;
-    if row.nlink > 1 {
-        let links = tables::LINK.scan_keys(apply, &FileId::of(&dir, &row).links(), MAX_LINKS)?;
-        apply.command.count_items_read(links.len());
-        for link in links {
-            if (link.directory, &link.name) != (dir.parent(), &name) {
-                visit(apply, (&dir.with_parent(link.directory), &link.name), &row)?;
-            }
-        }
+    if row.nlink <= 1 {
+        return journal::record_finished(apply, (&dir, &name), &row, mark, false);
+    }
+    let mut links = tables::LINK.scan_keys(apply, &FileId::of(&dir, &row).links(), MAX_LINKS)?;
+    apply.command.count_items_read(links.len());
+    links.retain(|it| (it.directory, &it.name) != (dir.parent(), &name));
+    let omits_links =
+        apply.command.layout.has(Feature::OmittedLinks) && links.len() + 1 < row.nlink as usize;
+    let before = journal::end(apply, dir.bucket())?;
+    let others = links
+        .into_iter()
+        .map(|it| (dir.with_parent(it.directory), it.name));
+    for (dir, name) in std::iter::once((dir, name)).chain(others) {
+        // A name in a deleted tree gets no entry.
+        let is_marked = omits_links && journal::end(apply, dir.bucket())? == before;
+        journal::record_finished(apply, (&dir, &name), &row, mark, is_marked)?;
     }
     Ok(())
 }

@@ -91,6 +91,8 @@ pub enum Feature {
     MirrorHistory,
     /// A mount cannot remove a bucket that has recoverable files.
     KeptBuckets,
+    /// The journal says when some hard links of a changed file get no entry.
+    OmittedLinks,
     /// A new bucket keeps deleted files by default.
     DefaultUndelete,
     /// The entry of a kept file in a filesystem bucket lists all its former directories.
@@ -121,7 +123,7 @@ impl Feature {
     /// Returns the first layout with this feature. Logs hold these numbers, so they never change.
     pub const fn layout(self) -> LayoutVersion {
         LayoutVersion(match self {
-            Self::MirrorHistory | Self::KeptBuckets => 19,
+            Self::MirrorHistory | Self::OmittedLinks | Self::KeptBuckets => 19,
             Self::CopiedAclBits
             | Self::BorrowedMaps
             | Self::TemporaryVersions

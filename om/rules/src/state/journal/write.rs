@@ -56,17 +56,22 @@ pub fn record_write(
     append(apply, JournalOperation::Write, (at, None), row, complete)
 }
 
-/// Records the content that a mount has finished, in the name of the writer in `mark`.
+/// Records new content of an existing file. That of a mount is in the name of the writer in its `mark`.
 pub fn record_finished(
     apply: &mut Apply<'_>,
     at: Name<'_>,
     row: &InodeRow,
-    mark: UnfinishedRow,
+    mark: Option<&UnfinishedRow>,
+    omits_links: bool,
 ) -> Result<()> {
-    let complete = |entry: &mut JournalEntry| {
-        (entry.user, entry.host, entry.interface) = (mark.user, mark.host, "mount".to_owned());
-    };
-    append(apply, JournalOperation::Write, (at, None), row, complete)
+    append(apply, JournalOperation::Write, (at, None), row, |entry| {
+        entry.omits_links = omits_links;
+        if let Some(mark) = mark {
+            entry.user.clone_from(&mark.user);
+            entry.host.clone_from(&mark.host);
+            "mount".clone_into(&mut entry.interface);
+        }
+    })
 }
 
 /// Records an operation on the inode in `slot`, unless that has no name. Of several names, it takes that in `reference`.
