@@ -1,6 +1,7 @@
 //! Announces the [unfinished](crate::state::unfinished) files whose mount will not: it has ended, or its report was lost.
+//! Also starts the default retention of the finished files that await it.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,8 @@ use crate::tables;
 /// Pacing: the pause between two pages, and their rows.
 const INTERVAL: Duration = Duration::from_secs(1);
 const PAGE: usize = 16_384;
+/// How long a finished file can still get its time and its final name before its retention starts.
+const LOCK_DELAY: Duration = Duration::from_secs(10);
 
 /// Finds the marks of files that their session does not have open for writing.
 pub(crate) struct UnfinishedFiles {
@@ -27,7 +30,8 @@ pub(crate) struct UnfinishedFiles {
     last: Option<UnfinishedKey>,
     /// The marks that have had no writer in the last pass over the table, and in this one: session, object id and first
     /// index. Most are gone a moment later, when the next batch of their mount arrives. A recall would only slow that mount.
-    suspects: [HashSet<[u64; 3]>; 2],
+    /// Each has the time at which it was first found.
+    suspects: [HashMap<[u64; 3], Duration>; 2],
 }
 
 impl UnfinishedFiles {
@@ -44,9 +48,10 @@ impl UnfinishedFiles {
         leader.open_files.silence(session, leader.now()).is_none()
     }
 
-    async fn announce(&self, session: u64, files: &[InodeRef]) -> Result<(), WorkError> {
-        for request in finish::requests(session, files) {
-            if self.has_ended(session) {
+    async fn finish(&self, session: u64, files: &[InodeRef], locks: bool) -> Result<(), WorkError> {
+        for request in finish::requests(session, files, locks) {
+            // A lock changes the inode, which other mounts may cache.
+            if self.has_ended(session) && !locks {
                 self.runner.propose_without_revocation(request).await?;
                 continue;
             }
@@ -72,6 +77,7 @@ impl Worker for UnfinishedFiles {
         let page = leader.read(move |rows| tables::UNFINISHED.scan(rows, &rest, PAGE));
         let page = page.await?;
         self.last = page.get(PAGE - 1).map(|(key, _)| key.clone());
+        let now = leader.clock.monotonic();
         let mut due = BTreeMap::<_, Vec<_>>::new();
         for (key, mark) in page {
             let (session, bucket) = (key.session.0, key.bucket.0);
@@ -79,18 +85,23 @@ impl Worker for UnfinishedFiles {
                 continue;
             }
             let suspect = [session, key.object.0, mark.since];
-            if self.has_ended(session) || self.suspects[0].contains(&suspect) {
-                due.entry((session, bucket))
+            let found = self.suspects[0].get(&suspect).copied();
+            let is_due = match mark.awaits_lock {
+                true => found.is_some_and(|it| now >= it + LOCK_DELAY),
+                false => found.is_some() || self.has_ended(session),
+            };
+            if is_due {
+                due.entry((session, bucket, mark.awaits_lock))
                     .or_default()
                     .extend(mark.location);
             }
-            self.suspects[1].insert(suspect);
+            self.suspects[1].insert(suspect, found.unwrap_or(now));
         }
         if self.last.is_none() {
             self.suspects[0] = std::mem::take(&mut self.suspects[1]);
         }
-        for ((session, _), files) in due.into_iter().take_while(|_| !gate.is_cancelled()) {
-            self.announce(session, &files).await?;
+        for ((session, _, locks), files) in due.into_iter().take_while(|_| !gate.is_cancelled()) {
+            self.finish(session, &files, locks).await?;
         }
         // Suspects and further pages need the whole pause.
         Ok(match self.suspects[0].is_empty() && self.last.is_none() {

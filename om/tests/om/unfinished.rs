@@ -9,6 +9,7 @@ use ozone_proto::namespace::*;
 use ozone_proto::om::Status;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
+use ozone_proto::settings::{DefaultRetention, ObjectLock, RetentionMode};
 use tempfile::TempDir;
 
 use crate::batch::{committed, created, part};
@@ -80,11 +81,15 @@ impl Mount {
     }
 
     fn finish(&mut self, file: &InodeRef) {
+        self.finish_or_lock(file, false);
+    }
+
+    fn finish_or_lock(&mut self, file: &InodeRef, locks: bool) {
         let (session, files) = (self.session, vec![file.clone()]);
         let response = self.om.call(Body::FinishFiles(FinishFilesRequest {
             session,
             files,
-            locks: false,
+            locks,
         }));
         assert_eq!(response.status(), Status::Ok);
     }
@@ -291,5 +296,61 @@ fn a_change_that_omits_hard_links_gives_each_reader_one_gap() {
         assert_eq!(gaps, expected);
         assert_eq!(entries[0], JournalOperation::Link, "earlier entries stay");
         assert_eq!(entries.contains(&JournalOperation::Write), names == 64);
+    }
+}
+
+#[test]
+fn a_file_gets_the_default_retention_after_its_last_finish_and_cannot_be_removed_before() {
+    for layout in [None, Some(Feature::MountRetention.layout().0 - 1)] {
+        let mut it = Mount::new(false, layout);
+        let default_retention = Some(DefaultRetention {
+            mode: RetentionMode::Compliance.into(),
+            days: 1,
+            years: 0,
+        });
+        it.run(crate::object_lock::setting(ObjectLock {
+            default_retention,
+        }));
+        let root = it.root;
+        let unlink = |name: &'static str| {
+            Body::Unlink(UnlinkRequest {
+                dir: Some(root),
+                name: name.into(),
+                ..Default::default()
+            })
+        };
+        it.create("empty");
+        it.run(unlink("empty"));
+        let file = it.create("file");
+        it.write(&file, 0);
+        it.finish(&file);
+        it.finish(&file);
+        assert_eq!(it.writes(), ["file 3 ann"]);
+        it.write(&file, 3);
+        it.finish_or_lock(&file, true);
+        assert_eq!(
+            it.row(&file).object_lock().until,
+            None,
+            "it has changed again"
+        );
+        it.finish(&file);
+
+        if layout.is_none() {
+            let link = Body::Link(LinkRequest {
+                source: Some(file.clone()),
+                dir: Some(root),
+                name: "link".into(),
+                ..Default::default()
+            });
+            for body in [unlink("file"), link] {
+                assert_eq!(it.om.call(body).status(), Status::PermissionDenied);
+            }
+        }
+        it.finish_or_lock(&file, true);
+        assert_eq!(
+            it.row(&file).object_lock().until.is_some(),
+            layout.is_none()
+        );
+        assert_eq!(it.om.call(unlink("file")).success(), layout.is_some());
     }
 }

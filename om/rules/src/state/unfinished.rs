@@ -5,6 +5,9 @@
 //! repeated report, or a close without a change, finds no mark and has no effect. The marks of a mount that has died tell the
 //! leader what to announce in its place.
 //!
+//! In a bucket with a default retention, the mark then stays and *awaits the lock*, which the leader starts a few seconds later.
+//! Programs such as rsync set the time and the final name of a file after its close, and a lock would refuse both.
+//!
 //! A mark is a row of its own, so it invalidates no cache, and no snapshot, copy or mirror inherits it.
 
 use ozone_common::ids::SessionId;
@@ -14,8 +17,8 @@ use ozone_proto::namespace::{DirRef, InodeRef, InodeRow, UnfinishedRow};
 
 use crate::error::{Result, unless_refused};
 use crate::state::apply::Apply;
-use crate::state::journal;
 use crate::state::namespace::{self, Slot, links};
+use crate::state::{journal, object_lock};
 use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
@@ -26,7 +29,13 @@ const MAX_LINKS: usize = 64;
 /// Whether the WRITE of the file `row` in the bucket of `dir` is still to come.
 pub fn is_unfinished(rows: &impl Rows, dir: &DirRef, row: &InodeRow) -> Result<bool> {
     let marks = UnfinishedKey::of_file(FileId::of(dir, row));
-    Ok(row.hsync_client != 0 || tables::UNFINISHED.any(rows, &marks)?)
+    let marks = tables::UNFINISHED.scan(rows, &marks, usize::MAX)?;
+    Ok(row.hsync_client != 0 || marks.iter().any(|(_, it)| !it.awaits_lock))
+}
+
+/// Whether the WRITE or the lock of the file is still to come.
+pub(crate) fn has_mark(rows: &impl Rows, dir: &DirRef, row: &InodeRow) -> Result<bool> {
+    tables::UNFINISHED.any(rows, &UnfinishedKey::of_file(FileId::of(dir, row)))
 }
 
 /// Returns the key of the session's mark on `file`, or `None` if the command keeps no marks.
@@ -60,7 +69,10 @@ pub fn on_change(apply: &mut Apply<'_>, file: &InodeRef, writer: &str) -> Result
         return announce(apply, found, None);
     }
     let old = tables::UNFINISHED.get(apply, &key)?;
-    if old.is_none() && !journal::is_recording(apply, &dir)? {
+    if old.is_none()
+        && !journal::is_recording(apply, &dir)?
+        && !object_lock::locks_finished_files(apply, &dir)?
+    {
         return Ok(());
     }
     let user = match &old {
@@ -87,15 +99,48 @@ pub fn finish(apply: &mut Apply<'_>, session: u64, file: &InodeRef) -> Result<()
     let Some(key) = key_of(apply, file, session) else {
         return Ok(());
     };
-    let Some(mark) = tables::UNFINISHED.get(apply, &key)? else {
+    let Some(mark) = tables::UNFINISHED
+        .get(apply, &key)?
+        .filter(|it| !it.awaits_lock)
+    else {
         return Ok(());
     };
-    apply.delete(tables::UNFINISHED, &key);
     let found = match named(apply, file)? {
         None => published(apply, &mark)?,
         found => found,
     };
+    match &found {
+        Some((dir, ..)) if object_lock::locks_finished_files(apply, dir)? => {
+            let waiting = UnfinishedRow {
+                since: apply.index,
+                awaits_lock: true,
+                ..mark.clone()
+            };
+            apply.put(tables::UNFINISHED, &key, &waiting);
+        }
+        _ => apply.delete(tables::UNFINISHED, &key),
+    }
     announce(apply, found, Some(&mark))
+}
+
+/// Starts the default retention of `file` if the mark of the session awaits that. Of several marks, the last one does so.
+pub fn lock(apply: &mut Apply<'_>, session: u64, file: &InodeRef) -> Result<()> {
+    let (Some(key), Some(dir)) = (key_of(apply, file, session), file.dir) else {
+        return Ok(());
+    };
+    if !tables::UNFINISHED
+        .get(apply, &key)?
+        .is_some_and(|it| it.awaits_lock)
+    {
+        return Ok(());
+    }
+    apply.delete(tables::UNFINISHED, &key);
+    match unless_refused(namespace::find(apply, file))? {
+        Some(found) if !has_mark(apply, &dir, &found.row)? => {
+            object_lock::on_finish(apply, &dir, found)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Records a WRITE for the given name of a file, and then for its other hard links, because S3 shows each as a key.

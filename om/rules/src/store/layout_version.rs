@@ -93,6 +93,8 @@ pub enum Feature {
     KeptBuckets,
     /// The journal says when some hard links of a changed file get no entry.
     OmittedLinks,
+    /// A file that a mount writes in a filesystem bucket gets the default retention.
+    MountRetention,
     /// A new bucket keeps deleted files by default.
     DefaultUndelete,
     /// The entry of a kept file in a filesystem bucket lists all its former directories.
@@ -123,7 +125,7 @@ impl Feature {
     /// Returns the first layout with this feature. Logs hold these numbers, so they never change.
     pub const fn layout(self) -> LayoutVersion {
         LayoutVersion(match self {
-            Self::MirrorHistory | Self::OmittedLinks | Self::KeptBuckets => 19,
+            Self::MirrorHistory | Self::MountRetention | Self::OmittedLinks | Self::KeptBuckets => 19,
             Self::CopiedAclBits
             | Self::BorrowedMaps
             | Self::TemporaryVersions

@@ -16,6 +16,7 @@ use crate::state::apply::{Apply, without_location};
 use crate::state::arrival;
 use crate::state::journal;
 use crate::state::namespace::{self, ROW_VERSION, Slot, bucket_layout, implied, links};
+use crate::state::object_lock;
 use crate::state::target::Target;
 use crate::state::usage;
 use crate::tables;
@@ -111,6 +112,7 @@ pub(crate) fn add_name(
     if namespace::child(apply, &dir, name)?.is_some() {
         return Err(refuse::exists(name));
     }
+    object_lock::check_not_due(apply, (&dir, &source.name), &found)?;
     usage::boundaries::check_link(apply, source, &found, &dir)?;
     let mut row = found.row;
     let file = FileId::of(&dir, &row);

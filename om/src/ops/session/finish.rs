@@ -1,4 +1,4 @@
-//! FinishFiles: announces [unfinished] files for which no other command of their mount does so.
+//! FinishFiles: announces [unfinished] files for which no other command of their mount does so, or locks finished ones.
 
 use ozone_om_schema::UnfinishedKey;
 use ozone_proto::ids::ObjectId;
@@ -10,7 +10,8 @@ use crate::access::rights::{Access, Right};
 use crate::error::{OmError, Result};
 use crate::leader::Leader;
 use crate::ops::operation::{
-    Operation, Prepare, Proposer, RowBound, Space, Targets, Verb, WriteOperation,
+    ContentAccess, Operation, Plan, Prepare, Proposer, RowBound, Space, Targets, Verb,
+    WriteOperation,
 };
 use crate::state::apply::Apply;
 use crate::state::message::internal_request;
@@ -35,6 +36,14 @@ impl Operation for FinishFilesRequest {
             targets.add(Target::Inode(Some(file)));
         }
     }
+
+    fn plan(&self) -> Plan {
+        Plan {
+            // A lock would refuse the writes that mounts have buffered.
+            content: self.locks.then_some(ContentAccess::All),
+            ..Self::VERB.plan()
+        }
+    }
 }
 
 impl WriteOperation for FinishFilesRequest {
@@ -48,20 +57,23 @@ impl WriteOperation for FinishFilesRequest {
 
     fn apply(&self, apply: &mut Apply<'_>) -> Result<Self::Reply> {
         for file in &self.files {
-            unfinished::finish(apply, self.session, file)?;
+            match self.locks {
+                true => unfinished::lock(apply, self.session, file)?,
+                false => unfinished::finish(apply, self.session, file)?,
+            }
         }
         Ok(FinishFilesResponse {})
     }
 }
 
-/// Returns the requests that announce these files of the session.
-pub(crate) fn requests(session: u64, files: &[InodeRef]) -> Vec<OmRequest> {
+/// Returns the requests that announce these files of the session, or with `locks` start their retention.
+pub(crate) fn requests(session: u64, files: &[InodeRef], locks: bool) -> Vec<OmRequest> {
     let request = |page: &[InodeRef]| {
         let files = page.to_vec();
         internal_request(Body::FinishFiles(FinishFilesRequest {
             session,
             files,
-            locks: false,
+            locks,
         }))
     };
     files.chunks(PAGE).map(request).collect()
@@ -81,12 +93,12 @@ pub(super) async fn reported(
             let marks = tables::UNFINISHED
                 .scan(rows, &marks, usize::MAX)?
                 .into_iter();
-            let own = marks.filter(|(key, _)| key.session.0 == session);
+            let own = marks.filter(|(key, mark)| key.session.0 == session && !mark.awaits_lock);
             files.extend(own.filter_map(|(_, mark)| mark.location));
         }
         Ok(files)
     });
-    for request in requests(session, &marked.await?) {
+    for request in requests(session, &marked.await?, false) {
         proposer.propose_without_revocation(request).await?;
     }
     Ok(())

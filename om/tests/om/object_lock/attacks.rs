@@ -37,7 +37,7 @@ pub(crate) const EXEMPT: &[&str] = &[
     "Checksum Fsck ListChanges ListOpenFiles MeasureSnapshot PreviewRestore ReadJournal ServiceListRequest StatFs",
     "DelegateDirectory DelegateRange KeepAlive QueryLock RecoverWriteLease Release RenewLeases ReturnDelegation",
     "EvictClient ListClients ReportDeath",
-    // It changes only the journal.
+    // It changes only the journal, and locks files that have no running retention.
     "FinishFiles",
     // It refuses every block that a file refers to.
     "DeleteLeakedBlocks",

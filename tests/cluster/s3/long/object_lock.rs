@@ -58,15 +58,17 @@ fn a_compliance_lock_binds_root_after_a_kill_and_a_jump_of_a_year() {
 }
 
 fn a_hold_and_a_governance_retention_can_end(cluster: &Cluster) {
-    let dir = cluster.mountpoint().join("vol/tree/case");
+    // A default retention would lock the file between these steps.
+    cluster.sh("bucket create /vol/cases --object-lock --layout fso");
+    let dir = cluster.mountpoint().join("vol/cases/case");
     fs::create_dir(&dir).unwrap();
     let mut file = File::create(dir.join("file")).unwrap();
     file.write_all(b"buffered").unwrap();
-    let lock = |options| cluster.sh(&format!("key lock /vol/tree/case/file {options}"));
+    let lock = |options| cluster.sh(&format!("key lock /vol/cases/case/file {options}"));
     lock("--legal-hold on");
     assert_eq!(errno(file.write_all(b"more")), Errno::EPERM);
     drop(file);
-    assert_eq!(cluster.sh("key cat /vol/tree/case/file"), "buffered");
+    assert_eq!(cluster.sh("key cat /vol/cases/case/file"), "buffered");
     let moved = dir.with_file_name("closed");
     assert_eq!(errno(fs::rename(&dir, &moved)), Errno::EPERM);
     lock("--legal-hold off");
@@ -77,7 +79,7 @@ fn a_hold_and_a_governance_retention_can_end(cluster: &Cluster) {
     lock("--no-retention --bypass-governance");
     fs::write(dir.join("file"), "free").unwrap();
     lock("--mode governance --until 2999-01-01T00:00:00Z");
-    cluster.sh("key delete /vol/tree/case/file --bypass-governance --set fs.trash.interval=1");
+    cluster.sh("key delete /vol/cases/case/file --bypass-governance --set fs.trash.interval=1");
     fs::remove_dir_all(&dir).unwrap();
 }
 
@@ -113,4 +115,36 @@ fn assert_locked(cluster: &Cluster, version: &str) {
     }
     assert_eq!(fs::read_to_string(&file).unwrap(), "record");
     assert_eq!(cluster.sh(&format!("key cat {version}")), "record");
+}
+
+#[test]
+fn the_default_retention_locks_the_files_of_cp_and_rsync() {
+    let cluster = Cluster::start(ClusterOptions::default());
+    let bucket = cluster.bucket("vol", "tree");
+    cluster.sh("bucket update /vol/tree --journal off");
+    cluster.sh("bucket set-object-lock /vol/tree --mode compliance --days 30");
+    let local = tempfile::tempdir().unwrap();
+    let script = format!(
+        "echo record >file; touch -d 2020-01-01 file; rsync -a file {0}/synced; cp file {0}/copied",
+        bucket.display()
+    );
+    ozone_tests::shell::run(local.path(), "sh", &["-ec", &script]);
+    for name in ["copied", "synced"] {
+        assert_eq!(
+            errno(fs::remove_file(bucket.join(name))),
+            Errno::EPERM,
+            "{name}"
+        );
+    }
+    for name in ["copied", "synced"] {
+        ozone_tests::wait::wait_for(std::time::Duration::from_secs(90), || {
+            let info = cluster.sh(&format!("key info /vol/tree/{name}"));
+            info.contains("COMPLIANCE").then_some(()).ok_or(info)
+        });
+        assert_eq!(errno(fs::write(bucket.join(name), "forged")), Errno::EPERM);
+        assert_eq!(fs::read(bucket.join(name)).unwrap(), b"record\n");
+    }
+    let times = [bucket.join("synced"), local.path().join("file")];
+    let [copy, original] = times.map(|it| it.metadata().unwrap().modified().unwrap());
+    assert_eq!(copy, original);
 }

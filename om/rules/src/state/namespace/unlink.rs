@@ -20,7 +20,7 @@ use crate::state::namespace::{
     versions,
 };
 use crate::state::snapshots::change_log::Changed;
-use crate::state::{journal, retained_sessions, usage};
+use crate::state::{journal, object_lock, retained_sessions, usage};
 use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::store::secrets;
@@ -72,6 +72,10 @@ pub fn remove_name(
 ) -> Result<InodeRow> {
     if !matches!(namespace::level(dir), Level::Bucket { .. }) {
         return Ok(found.row);
+    }
+    // Programs delete their temporary files and lock files before they write anything.
+    if found.row.size > 0 {
+        object_lock::check_not_due(apply, (dir, name), &found)?;
     }
     let key = bucket_layout::of(dir).row_key(apply, dir, name)?;
     key.delete(&mut apply.rows);

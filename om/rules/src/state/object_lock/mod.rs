@@ -13,8 +13,9 @@ use time::OffsetDateTime;
 
 use crate::error::{OmError, Result, refuse};
 use crate::state::apply::Apply;
-use crate::state::clock;
-use crate::state::namespace::{self, Slot};
+use crate::state::namespace::{self, Slot, StoredInode};
+use crate::state::{clock, unfinished};
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 
 const DAY_MS: u64 = 86_400_000;
@@ -171,6 +172,63 @@ pub fn on_chmod(apply: &Apply<'_>, dir: &DirRef, slot: &Slot, row: &mut InodeRow
         check_lockable(slot, row)?;
     }
     Ok(())
+}
+
+/// Whether the files that mounts write in the bucket of `dir` get a default retention once they are [finished](unfinished).
+/// In an object store, their publication is an upload.
+pub(crate) fn locks_finished_files(apply: &Apply<'_>, dir: &DirRef) -> Result<bool> {
+    Ok(apply.command.layout.has(Feature::MountRetention)
+        && !dir.is_object_store()
+        && !apply.is_mirror
+        && of_bucket(apply, dir)?.is_some_and(|it| it.default_retention.is_some()))
+}
+
+/// Starts the default retention of a file that a mount has written, unless it has a retention that still runs.
+pub(crate) fn on_finish(apply: &mut Apply<'_>, dir: &DirRef, mut found: StoredInode) -> Result<()> {
+    if !matches!(found.slot, Slot::File(_)) || is_retained(apply, &found.row) {
+        return Ok(());
+    }
+    // A retention that has ended was that of the former content.
+    if let Some(lock) = &mut found.row.lock {
+        lock.until = None;
+    }
+    if apply_default(apply, dir, &mut found.row)? {
+        found.row.ctime_ns = apply.time_ns;
+        apply.store(&found.slot, &found.row)?;
+    }
+    Ok(())
+}
+
+fn is_retained(apply: &Apply<'_>, row: &InodeRow) -> bool {
+    row.object_lock()
+        .retained_until(apply.command.now())
+        .is_some()
+}
+
+/// Refuses a client's removal or hard link of a file that is about to get the default retention, because either would evade it.
+pub fn check_not_due(
+    apply: &Apply<'_>,
+    (dir, name): (&DirRef, &[u8]),
+    found: &StoredInode,
+) -> Result<()> {
+    let is_due = matches!(found.slot, Slot::File(_))
+        && !apply.command.is_internal
+        && locks_finished_files(apply, dir)?
+        && !is_retained(apply, &found.row)
+        && unfinished::has_mark(apply, dir, &found.row)?;
+    let is_bypassed = || -> Result<bool> {
+        let default = of_bucket(apply, dir)?.and_then(|it| it.default_retention);
+        Ok(apply.bypasses_governance
+            && default.is_some_and(|it| it.mode() == RetentionMode::Governance))
+    };
+    if !is_due || is_bypassed()? {
+        return Ok(());
+    }
+    let message = format!(
+        "{} is protected by object lock: the default retention of its bucket applies to every file that is written there",
+        String::from_utf8_lossy(name)
+    );
+    Err(OmError::refused(Status::PermissionDenied, message))
 }
 
 /// Refuses to open a locked file for writing. This only reports the guard's refusal early.
