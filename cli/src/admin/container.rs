@@ -87,6 +87,7 @@ pub(super) enum Command {
     /// returns, copy the files that become readable again.
     ///
     /// If replicas remain but all lack the last writes, only those writes are declared lost.
+    /// The same applies if only decommissioned datanodes may have the last commits.
     Abandon {
         /// Container id.
         id: i64,

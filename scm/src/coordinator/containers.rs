@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ozone_common::ids::{ContainerId, DatanodeId};
+use ozone_common::ids::ContainerId;
 use ozone_model::Redundancy;
 use ozone_proto::scm::{self as wire, command::Body};
 
@@ -11,7 +11,7 @@ use crate::container::lifecycle::{Step, step};
 use crate::container::transition::{Action, ContainerView, PipelineStatus, decide};
 use crate::container::{Container, LifeCycleState, id_to_wire};
 use crate::error::ScmError;
-use crate::node::{CommandKey, Health, NodeCommand, OperationalState};
+use crate::node::{CommandKey, NodeCommand};
 use crate::pipeline::transition::MemberStatus;
 use crate::state::ops::{Command, MoveContainer, RecordCommit};
 
@@ -97,7 +97,6 @@ impl Coordinator {
             lost: &self.replicas.lost(&container),
             members: members.as_deref(),
             pipeline: self.pipeline_status(&container, now),
-            retired: &self.retired_members(&container),
             size_limit: self.settings.container_size,
             close_requested: self.work_queue.is_close_requested(id)
                 || container.replication < self.min_replication,
@@ -155,25 +154,6 @@ impl Coordinator {
             }
         }
         moved
-    }
-
-    fn retired_members(&self, container: &Container) -> Vec<DatanodeId> {
-        if container.state != LifeCycleState::QuasiClosed {
-            return Vec::new();
-        }
-        let is_dead = |id: &DatanodeId| {
-            self.nodes
-                .view(*id)
-                .is_some_and(|it| it.health == Health::Dead)
-        };
-        let mut members: Vec<_> = container.members.iter().copied().filter(is_dead).collect();
-        let model = self.store.model();
-        members.retain(|id| {
-            model
-                .datanode(*id)
-                .is_some_and(|it| it.state() == OperationalState::Decommissioned)
-        });
-        members
     }
 
     fn may_delete_emptied(&self) -> bool {

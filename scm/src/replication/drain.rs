@@ -16,7 +16,7 @@ use crate::container::replicas::{Replica, Replicas};
 use crate::container::{Container, LifeCycleState, id_to_wire};
 use crate::error::ScmError;
 use crate::log::Log;
-use crate::node::{Absence, NodeView, Nodes, is_maintenance};
+use crate::node::{Absence, NodeView, Nodes, is_decommission, is_maintenance};
 use crate::pipeline::Pipeline;
 use crate::state::machine::Store;
 use crate::state::ops::{Command, SetOperationalState};
@@ -61,6 +61,15 @@ impl Drain {
             || replicas.iter().any(|replica| replica.node == self.node)
     }
 
+    /// Whether the datanode is a member of the container's pipeline, and is decommissioned while it is down.
+    fn is_given_up(&self, view: &ReplicationView<'_>) -> bool {
+        self.held.is_none()
+            && view.container.members.contains(&self.node)
+            && view
+                .node(self.node)
+                .is_some_and(|it| is_decommission(it.state))
+    }
+
     fn check(&mut self, view: &ReplicationView<'_>, is_changing: bool) {
         let container = view.container;
         let sample = match container.state {
@@ -75,6 +84,10 @@ impl Drain {
             LifeCycleState::Closed if view.needs_no_units() => return,
             LifeCycleState::Closed if !is_changing && view.suffices(view.safe()) => return,
             LifeCycleState::Closed => &mut self.progress.under_replicated,
+            // The end of its decommission would tell the operator that the disks of this datanode are no longer needed.
+            _ if self.is_given_up(view) && view.may_lack_last_writes() => {
+                &mut self.progress.unclosed
+            }
             LifeCycleState::QuasiClosed if view.is_stuck() && view.has_enough_quasi_closed() => {
                 return;
             }

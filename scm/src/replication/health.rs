@@ -19,6 +19,16 @@ impl ReplicationView<'_> {
         reported.fold(self.container.sequence_id, u64::max)
     }
 
+    /// Whether a quorum of the members is away, and has not closed the container. Those members alone may have acknowledged
+    /// writes, so only their return or `ozone admin container abandon` closes it.
+    pub(crate) fn may_lack_last_writes(&self) -> bool {
+        let container = self.container;
+        let away = container.members.iter().filter(|id| !self.usable(**id));
+        container.state == LifeCycleState::QuasiClosed
+            && !container.is_striped()
+            && away.count() >= container.replication.quorum()
+    }
+
     /// Whether the container has committed blocks, or had some in replicas that are lost.
     pub(crate) fn has_data(&self) -> bool {
         let has_blocks = self.container.blocks > 0 || self.replicas.iter().any(|it| it.blocks > 0);

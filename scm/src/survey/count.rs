@@ -162,6 +162,9 @@ impl Count {
         }
         let wanted = container.replication.nodes();
         if confirmed >= wanted {
+            if view.may_lack_last_writes() {
+                add_to_sample(survey.unconfirmed.get_or_insert_default(), container.id);
+            }
             return;
         }
         let unconfirmed = || {

@@ -1,4 +1,4 @@
-//! Gives up a container whose replicas are all lost, or the last commits that its replicas all lack.
+//! Gives up a container whose replicas are all lost, or the last commits that its replicas all lack or may lack.
 
 use ozone_proto::scm::AdminDone;
 
@@ -6,6 +6,7 @@ use crate::admin::ContainerAdmin;
 use crate::container::LifeCycleState::{Closed, Closing, Deleted, Deleting, Open, QuasiClosed};
 use crate::error::ScmError;
 use crate::node::NodeView;
+use crate::replication::ReplicationView;
 use crate::state::ops::{AbandonCommits, Command, MoveContainer};
 
 impl ContainerAdmin {
@@ -26,7 +27,8 @@ impl ContainerAdmin {
         // A new leader knows all datanodes only after its first pass.
         self.work_queue.wait_for_pass().await;
         let may_return = |node: &NodeView| container.may_be_on(node.id) && node.may_return();
-        if let Some(node) = self.cluster.node_views().into_iter().find(may_return) {
+        let nodes = self.cluster.node_views();
+        if let Some(node) = nodes.iter().find(|it| may_return(it)) {
             return refusal(format!(
                 "datanode {} may have a replica. Start it, or decommission it",
                 node.id
@@ -39,15 +41,33 @@ impl ContainerAdmin {
             .max_by_key(|it| it.sequence_id)
             .filter(|_| is_readable)
         {
-            if container.accepts_commits() || newest.sequence_id >= container.sequence_id {
+            let view = ReplicationView {
+                container: &container,
+                replicas: &replicas,
+                nodes: &nodes,
+                rules: self.cluster.rules(),
+            };
+            let (closes, sequence_id) = (view.may_lack_last_writes(), newest.sequence_id);
+            if !closes && (container.accepts_commits() || sequence_id >= container.sequence_id) {
                 return refusal(format!("datanode {} has a replica", newest.node));
             }
-            let sequence_id = newest.sequence_id;
             let tail = AbandonCommits {
                 container: container.id.get(),
                 sequence_id,
             };
             self.log.propose(Command::AbandonCommits(tail)).await?;
+            if closes {
+                let step = MoveContainer {
+                    id: container.id.get(),
+                    to: Closed as i32,
+                    used_bytes: newest.used_bytes,
+                    blocks: newest.blocks,
+                    sequence_id,
+                    at_ms: self.clock.wall_ms(),
+                    emptied: false,
+                };
+                self.log.propose(Command::MoveContainer(step)).await?;
+            }
             tracing::warn!(
                 container = id,
                 after = sequence_id,

@@ -46,8 +46,6 @@ pub(crate) struct ContainerView<'a> {
     pub(crate) pipeline: PipelineStatus,
     /// The pipeline's members, or `None` if the pipeline has been removed.
     pub(crate) members: Option<&'a [DatanodeId]>,
-    /// The members that are dead and decommissioned, if the container is quasi-closed.
-    pub(crate) retired: &'a [DatanodeId],
     /// Maximum container size in bytes.
     pub(crate) size_limit: u64,
     /// Whether a datanode or an operator has requested the close.
@@ -213,16 +211,6 @@ impl ContainerView<'_> {
         member_lost || (failed && self.close_open().is_empty())
     }
 
-    /// Whether the operator has given up every member that could have a later commit, and none is known to be lost.
-    fn lacks_only_retired_members(&self) -> bool {
-        let quasi = || self.in_state(ReplicaState::ReplicaQuasiClosed);
-        let is_settled =
-            |id: &DatanodeId| self.retired.contains(id) || quasi().any(|it| it.node == *id);
-        !self.retired.is_empty()
-            && self.container.members.iter().all(is_settled)
-            && quasi().any(|it| it.sequence_id >= self.container.sequence_id)
-    }
-
     fn decide_quasi_closed(&self) -> Vec<Action> {
         if self.has(ReplicaState::ReplicaClosed) {
             let closed = self.in_state(ReplicaState::ReplicaClosed);
@@ -236,10 +224,7 @@ impl ContainerView<'_> {
         // Copies do not count toward the quorum: they only repeat their source.
         let wrote = |replica: &&Replica| !self.container.copies.contains(&replica.node);
         let quasi = self.in_state(ReplicaState::ReplicaQuasiClosed);
-        if quasi.filter(wrote).count() < needed
-            && !self.is_unwritten()
-            && !self.lacks_only_retired_members()
-        {
+        if quasi.filter(wrote).count() < needed && !self.is_unwritten() {
             return self.close_open();
         }
         let quasi = || self.in_state(ReplicaState::ReplicaQuasiClosed);
@@ -259,7 +244,13 @@ impl ContainerView<'_> {
             return vec![Self::to(LifeCycleState::Deleting, closed())];
         }
         let mut actions = self.close_open();
-        let agreed = closed().map(|replica| replica.sequence_id).max();
+        // No replica is closed yet if an administrator has abandoned the members that could have had later commits.
+        let quasi = self.in_state(ReplicaState::ReplicaQuasiClosed);
+        let longest = quasi.map(|replica| replica.sequence_id).max();
+        let agreed = closed()
+            .map(|replica| replica.sequence_id)
+            .max()
+            .or(longest);
         // Replicas with a lower sequence id are left to the replication worker, which replaces them.
         let whole = self
             .in_state(ReplicaState::ReplicaQuasiClosed)

@@ -73,7 +73,6 @@ fn decide_three(
         pipeline,
         members: Some(&[node_id(1), node_id(2), node_id(3)]),
         lost: &[],
-        retired: &[],
         size_limit: LIMIT,
         close_requested: false,
     })
@@ -137,7 +136,6 @@ fn container_closes_when_full_unhealthy_requested_or_without_pipeline() {
         pipeline: OPEN,
         members: Some(&[node_id(1)]),
         lost: &[],
-        retired: &[],
         size_limit: LIMIT,
         close_requested: true,
     });
@@ -217,7 +215,6 @@ fn copies_do_not_count_toward_the_quorum() {
             pipeline: LOST,
             members: None,
             lost: &[],
-            retired: &[],
             size_limit: LIMIT,
             close_requested: false,
         })
@@ -295,7 +292,6 @@ fn container_is_empty_only_after_all_members_report() {
             pipeline: LOST,
             members,
             lost: &[],
-            retired: &[],
             size_limit: LIMIT,
             close_requested: false,
         });
@@ -333,7 +329,6 @@ fn a_container_that_loses_its_last_replica_closes_and_is_not_taken_for_unwritten
             lost,
             pipeline,
             members: None,
-            retired: &[],
             size_limit: LIMIT,
             close_requested: false,
         })
@@ -364,7 +359,6 @@ fn a_container_that_had_blocks_is_deleted_only_if_deletions_have_emptied_it() {
             pipeline: LEFT,
             members: None,
             lost: &[],
-            retired: &[],
             size_limit: LIMIT,
             close_requested: false,
         })
@@ -397,28 +391,17 @@ fn a_container_that_had_blocks_is_deleted_only_if_deletions_have_emptied_it() {
 }
 
 #[test]
-fn a_single_survivor_closes_once_the_other_members_are_decommissioned() {
-    let container = &Container {
-        members: (1..=3).map(node_id).collect(),
-        sequence_id: 5,
-        ..container(LifeCycleState::QuasiClosed, Redundancy::THREE)
-    };
-    let decide = |sequence_id, retired: &[DatanodeId]| {
-        decide(&ContainerView {
-            container,
-            replicas: &[replica(1, Quasi, sequence_id)],
-            pipeline: LOST,
-            members: None,
-            lost: &[],
-            retired,
-            size_limit: LIMIT,
-            close_requested: false,
-        })
-    };
-    let others = [node_id(2), node_id(3)];
-    assert_eq!(decide(5, &others), [close(1, true)]);
-    assert_eq!(decide(5, &others[..1]), []);
-    assert_eq!(decide(4, &others), [], "it lacks a known commit");
+fn a_single_survivor_closes_only_after_an_administrator_has_closed_its_container() {
+    let replicas = [replica(1, Quasi, 5)];
+    assert_eq!(
+        decide_three(LifeCycleState::QuasiClosed, &replicas, LOST),
+        []
+    );
+    let replicas = [replicas[0], replica(4, Quasi, 4)];
+    assert_eq!(
+        decide_three(LifeCycleState::Closed, &replicas, LOST),
+        [close(1, true)]
+    );
 }
 
 #[test]

@@ -24,7 +24,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         }
         Some(Ok(_)) if DownHosts::of(seen).explain_copies(seen) => return Vec::new(),
         Some(Ok(survey)) => match &survey.unconfirmed {
-            Some(sample) => (containers(sample), lost_copies(seen)),
+            Some(sample) => (containers(sample), cause_of(seen)),
             None => return Vec::new(),
         },
         Some(Err(failure)) => (
@@ -45,6 +45,22 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         .effect("the data may survive fewer failures than it should. Stop no further datanode")
         .command("ozone admin datanode list"),
     ]
+}
+
+fn cause_of(seen: &Observation) -> String {
+    let all_answer = seen
+        .expected_datanodes()
+        .all(|it| seen.probe_failure(it).is_none());
+    match seen
+        .containers("QUASI_CLOSED_STUCK")
+        .and_then(|it| it.ids.first())
+    {
+        Some(id) if all_answer => format!(
+            "only datanodes that have left the cluster may have the last writes of container {id}. Start one of them, or \
+             accept that loss with `ozone admin container abandon --force {id}`"
+        ),
+        _ => lost_copies(seen),
+    }
 }
 
 /// Whether a container is unreadable, although none is missing or damaged.

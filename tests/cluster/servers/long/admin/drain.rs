@@ -143,6 +143,56 @@ fn the_only_replica_keeps_its_datanode_until_a_paused_target_has_the_copy() {
 }
 
 #[test]
+fn two_dead_members_keep_their_container_unclosed_until_it_is_abandoned() {
+    let mut cluster = Daemons::new(options(5, "THREE"));
+    cluster.succeed(&["scm", "--init"]);
+    cluster.start_one(Daemon::Scm);
+    start_clients_of_scm(&mut cluster, 3);
+    write_file(&cluster, "bucket", 0);
+    cluster.doctor().clears("under_replicated");
+    let dead = [1, 2].map(|n| uuid(&cluster, n));
+    (1..=2).for_each(|n| cluster.kill9(Daemon::Datanode(n)));
+    (4..=5).for_each(|n| cluster.start_one(Daemon::Datanode(n)));
+    for n in 4..=5 {
+        await_node(&cluster, &uuid(&cluster, n), "healthState", "HEALTHY");
+    }
+    for id in &dead {
+        await_node(&cluster, id, "healthState", "DEAD");
+    }
+    let info = "container info 1";
+    await_value(&cluster, info, "/containerInfo/state", "QUASI_CLOSED");
+    assert_admin_refused(
+        &cluster,
+        "container abandon --force 1",
+        &["decommission it"],
+    );
+    admin(
+        &cluster,
+        &format!("datanode decommission {}", dead.join(" ")),
+    );
+    // The container has all its copies, and nothing else holds the drains up.
+    await_value(
+        &cluster,
+        info,
+        "/containerInfo/healthState",
+        "QUASI_CLOSED_STUCK",
+    );
+    let progress = list(&cluster, "datanode status decommission");
+    let unclosed = progress
+        .iter()
+        .map(|it| &it["metrics"]["numOfUnclosedContainers"]);
+    assert_eq!(Vec::from_iter(unclosed), [1, 1], "{progress:?}");
+
+    admin(&cluster, "container abandon --force 1");
+    await_value(&cluster, info, "/containerInfo/healthState", "HEALTHY");
+    await_value(&cluster, info, "/containerInfo/state", "CLOSED");
+    for id in &dead {
+        await_node(&cluster, id, "opState", "DECOMMISSIONED");
+    }
+    assert_files(&cluster, "bucket", 0..1);
+}
+
+#[test]
 fn a_maintenance_is_refused_while_another_datanode_is_down_but_not_yet_stale() {
     let mut cluster = hangs::start();
     write_file(&cluster, "bucket", 0);
