@@ -33,8 +33,10 @@ impl Evidence {
         self.0.get(&node)?.as_ref().ok()
     }
 
-    fn is_unreachable(&self, node: DatanodeId) -> bool {
-        self.0.get(&node).is_some_and(Result::is_err)
+    /// Whether the datanode is unreachable, or still searches for lost block files.
+    fn confirms_no_replica(&self, node: DatanodeId) -> bool {
+        let outcome = self.0.get(&node).map(Result::as_ref);
+        outcome.is_some_and(|it| it.ok().is_none_or(|it| it.is_searching))
     }
 
     fn follows(&self, node: DatanodeId, pipeline: PipelineId) -> bool {
@@ -48,7 +50,7 @@ impl Evidence {
             !view.container.condemned.contains(node)
                 && self
                     .confirmation(*node)
-                    .is_some_and(|it| !it.deleting.contains(&view.container.id))
+                    .is_some_and(|it| !it.is_searching && !it.deleting.contains(&view.container.id))
         };
         view.complete(watermark)
             .map(|it| it.node)
@@ -69,6 +71,7 @@ impl Evidence {
         let is_behind = |node: &DatanodeId| {
             let has_replica = view.replicas.iter().any(|it| it.node == *node);
             !copies.contains(node)
+                && !self.confirms_no_replica(*node)
                 && self.follows(*node, container.pipeline)
                 && (has_replica || container.accepts_commits())
         };
@@ -119,8 +122,11 @@ impl Count {
 
     /// Returns the datanodes that have confirmed nothing, or are about to stop.
     pub(super) fn doubtful_nodes(&self, evidence: &Evidence) -> Vec<DatanodeId> {
-        let unreachable = evidence.0.keys().filter(|id| evidence.is_unreachable(**id));
-        unreachable.chain(&self.stopping).copied().collect()
+        let silent = evidence
+            .0
+            .keys()
+            .filter(|id| evidence.confirms_no_replica(**id));
+        silent.chain(&self.stopping).copied().collect()
     }
 
     /// Counts a container that has data.
@@ -134,7 +140,7 @@ impl Count {
         // A datanode that has not reported may have any replica that it was once given.
         let may_hold = |node: &DatanodeId| {
             view.replicas.iter().any(|it| it.node == *node)
-                || (evidence.is_unreachable(*node) && container.may_be_on(*node))
+                || (evidence.confirms_no_replica(*node) && container.may_be_on(*node))
         };
         let count_on = |nodes: &[DatanodeId]| {
             view.distinct(view.replicas.iter().filter(|it| nodes.contains(&it.node)))
@@ -169,7 +175,7 @@ impl Count {
         }
         let unconfirmed = || {
             view.complete(0)
-                .filter(|it| evidence.is_unreachable(it.node))
+                .filter(|it| evidence.confirms_no_replica(it.node))
         };
         let possible: Vec<_> = unconfirmed().map(|it| it.node).chain(copies).collect();
         let sample = if count_on(&possible) >= wanted {
@@ -219,12 +225,18 @@ impl Count {
             add_to_sample(survey.blocking_containers.get_or_insert_default(), id);
         }
         for (node, outcome) in &evidence.0 {
-            if let Err(error) = outcome {
-                survey
-                    .unreachable
-                    .insert(node.to_string(), error.to_string());
+            match outcome {
+                Ok(it) => survey
+                    .searching
+                    .extend(it.is_searching.then(|| node.to_string())),
+                Err(error) => {
+                    survey
+                        .unreachable
+                        .insert(node.to_string(), error.to_string());
+                }
             }
         }
+        survey.searching.sort_unstable();
         survey
     }
 }
@@ -323,6 +335,18 @@ mod tests {
             assert_eq!(found.fewest_copies, Some(2));
             assert!(found.under_replicated.is_some() && found.blocking_containers.is_some());
         }
+    }
+
+    #[test]
+    fn a_datanode_that_still_searches_for_lost_files_confirms_nothing() {
+        let searching = Confirmation {
+            is_searching: true,
+            ..Confirmation::default()
+        };
+        let found = survey(&[replica(9, 0)], Ok(searching));
+        assert_eq!((found.fewest_copies, found.unreachable.len()), (Some(2), 0));
+        assert_eq!(found.searching, [node_id(3).to_string()]);
+        assert!(found.unconfirmed.is_some() && found.blocking_containers.is_some());
     }
 
     #[test]

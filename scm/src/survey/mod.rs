@@ -185,7 +185,7 @@ impl<'a> Run<'a> {
             .filter(|node| node.state != OperationalState::Decommissioned);
         let expected: BTreeSet<_> = expected.map(|node| node.id).collect();
         let mut reuse = REUSE_PER_DATANODE * expected.len() as u32;
-        self.probe(expected).await;
+        self.probe(expected, true).await;
         let mut watermarks = HashMap::new();
         // A settled container has all its copies, unless one of its datanodes is in doubt.
         let mut doubtful = surveys
@@ -214,9 +214,12 @@ impl<'a> Run<'a> {
         (self.count.finish(&self.evidence), reuse)
     }
 
-    async fn probe(&mut self, nodes: BTreeSet<DatanodeId>) {
-        self.evidence
-            .extend(self.surveys.prober.probe_all(nodes, &self.pipelines).await);
+    async fn probe(&mut self, nodes: BTreeSet<DatanodeId>, needs_search: bool) {
+        let probes = self
+            .surveys
+            .prober
+            .probe_all(nodes, &self.pipelines, needs_search);
+        self.evidence.extend(probes.await);
     }
 
     /// Counts a container, or lets it wait. Returns its watermark, which is at most `limit`.
@@ -252,7 +255,7 @@ impl<'a> Run<'a> {
             sleep(pause).await;
             pause = backoff.next_delay();
             let behind = std::mem::take(&mut self.behind);
-            self.probe(behind).await;
+            self.probe(behind, false).await;
             let may_wait = Instant::now() + pause < deadline;
             for (id, watermark) in std::mem::take(&mut self.waiting) {
                 let found = self.surveys.store.model().container(id);

@@ -15,7 +15,7 @@ use ozone_rpc::channel::Channels;
 use ozone_rpc::trust::describe;
 use ozone_security::identity::Role;
 use ozone_security::tls::Transport;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::{CommandKey, Health, Nodes};
 use crate::pipeline::Pipeline;
@@ -23,6 +23,8 @@ use crate::pipeline::Pipeline;
 const CONCURRENT_PROBES: usize = 256;
 /// For the reply, and again for the heartbeat.
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a survey waits for a datanode's search for lost block files.
+const SEARCH_TIME: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Why SCM has no current report of a datanode.
@@ -45,6 +47,8 @@ pub(super) struct Confirmation {
     pub(super) lagging: Vec<PipelineId>,
     /// The replicas whose deletion SCM has commanded, possibly because of a replica that is lost by now.
     pub(super) deleting: HashSet<ContainerId>,
+    /// Its search for lost block files has not ended, so any of its replicas may lack data.
+    pub(super) is_searching: bool,
 }
 
 pub(super) type Probed = Result<Confirmation, ProbeError>;
@@ -72,11 +76,13 @@ impl Prober {
         })
     }
 
-    /// Probes `nodes`, each with those of the `pipelines` that it is a member of.
+    /// Probes `nodes`, each with those of the `pipelines` that it is a member of. Unless the caller `needs_search`, the outcome
+    /// says nothing about lost block files.
     pub(super) async fn probe_all(
         &self,
         nodes: BTreeSet<DatanodeId>,
         pipelines: &[Arc<Pipeline>],
+        needs_search: bool,
     ) -> Vec<(DatanodeId, Probed)> {
         let mut by_member: HashMap<DatanodeId, Vec<String>> = HashMap::new();
         for pipeline in pipelines {
@@ -89,7 +95,7 @@ impl Prober {
         }
         let probes = stream::iter(nodes).map(|node| {
             let own = by_member.remove(&node).unwrap_or_default();
-            async move { (node, self.probe(node, own).await) }
+            async move { (node, self.probe(node, own, needs_search).await) }
         });
         let mut all: Vec<_> = probes.buffer_unordered(CONCURRENT_PROBES).collect().await;
         // Only now are all further deletions based on current reports.
@@ -106,14 +112,16 @@ impl Prober {
 
     /// Makes `nodes` send a heartbeat now, which fetches their commands. Returns those that have not.
     pub(crate) async fn request_heartbeats(&self, nodes: &[DatanodeId]) -> Vec<DatanodeId> {
-        let probes = self.probe_all(nodes.iter().copied().collect(), &[]).await;
+        let probes = self
+            .probe_all(nodes.iter().copied().collect(), &[], false)
+            .await;
         probes
             .into_iter()
             .filter_map(|(node, outcome)| outcome.is_err().then_some(node))
             .collect()
     }
 
-    async fn probe(&self, node: DatanodeId, pipelines: Vec<String>) -> Probed {
+    async fn probe(&self, node: DatanodeId, pipelines: Vec<String>, needs_search: bool) -> Probed {
         let details = self.nodes.details(node);
         let address = details
             .and_then(|it| it.address(CLIENT_PORT))
@@ -132,15 +140,23 @@ impl Prober {
             .get(&address)
             .map_err(|error| ProbeError::Failed(error.to_string()))?;
         let mut client = DatanodeMonitorServiceClient::new(channel);
-        let request = ProbeRequest {
+        let mut request = ProbeRequest {
             datanode_uuid: node.to_string(),
             pipelines,
             search: 0,
         };
-        let response = match timeout(TIMEOUT, client.probe(request)).await {
-            Ok(Ok(response)) => response.into_inner(),
-            Ok(Err(status)) => return Err(ProbeError::Failed(describe(&status))),
-            Err(_) => return Err(ProbeError::Timeout),
+        let deadline = Instant::now() + SEARCH_TIME;
+        let response = loop {
+            let response = match timeout(TIMEOUT, client.probe(request.clone())).await {
+                Ok(Ok(response)) => response.into_inner(),
+                Ok(Err(status)) => return Err(ProbeError::Failed(describe(&status))),
+                Err(_) => return Err(ProbeError::Timeout),
+            };
+            // The datanode waits for the search before each reply, so this loop needs no pause.
+            request.search = response.unfinished_search;
+            if request.search == 0 || !needs_search || Instant::now() >= deadline {
+                break response;
+            }
         };
         let reported = async {
             while !self.has_reported(node, &response) {
@@ -156,6 +172,7 @@ impl Prober {
                 .iter()
                 .filter_map(|id| id.parse().ok())
                 .collect(),
+            is_searching: needs_search && response.unfinished_search != 0,
             ..Confirmation::default()
         })
     }

@@ -164,10 +164,16 @@ pub fn data_obstacles(survey: &Survey) -> Vec<String> {
     let unreachable = survey.unreachable.iter().take(LISTED);
     let unreachable =
         unreachable.map(|(id, cause)| format!("Datanode {id} does not count: {cause}."));
+    let searching = survey.searching.iter().take(LISTED).map(|id| {
+        format!(
+            "Datanode {id} does not count: it has not finished its search for lost block files."
+        )
+    });
     let remedy = "Wait until `ozone doctor` finds no problem, stop fewer datanodes, or run `ozone admin datanode maintenance`.";
     containers
         .chain(pipelines)
         .chain(unreachable)
+        .chain(searching)
         .chain([remedy.to_owned()])
         .collect()
 }

@@ -4,7 +4,7 @@ use ozone_proto::scm::Survey;
 
 use super::host_down::DownHosts;
 use super::{containers, lost_copies};
-use crate::cluster::Observation;
+use crate::cluster::{Datanode, Observation};
 use crate::doctor::Finding;
 use crate::doctor::Severity::{Critical, Warning};
 
@@ -24,7 +24,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         }
         Some(Ok(_)) if DownHosts::of(seen).explain_copies(seen) => return Vec::new(),
         Some(Ok(survey)) => match &survey.unconfirmed {
-            Some(sample) => (containers(sample), cause_of(seen)),
+            Some(sample) => (containers(sample), cause_of(seen, survey)),
             None => return Vec::new(),
         },
         Some(Err(failure)) => (
@@ -47,7 +47,13 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     ]
 }
 
-fn cause_of(seen: &Observation) -> String {
+fn cause_of(seen: &Observation, survey: &Survey) -> String {
+    let is_searching = |node: &Datanode<'_>| survey.searching.iter().any(|it| it == node.uuid());
+    if let Some(node) = seen.datanodes().find(is_searching) {
+        return format!(
+            "{node} has not finished its search for lost block files, which can take minutes after a start: run the doctor again later"
+        );
+    }
     let all_answer = seen
         .expected_datanodes()
         .all(|it| seen.probe_failure(it).is_none());
@@ -67,6 +73,7 @@ fn cause_of(seen: &Observation) -> String {
 fn is_out_of_reach(survey: &Survey) -> bool {
     survey.fewest_copies == Some(0)
         && !survey.unreachable.is_empty()
+        && survey.searching.is_empty()
         && survey.missing.is_none()
         && survey.damaged.is_none()
 }
