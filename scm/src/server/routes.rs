@@ -143,6 +143,7 @@ fn admin_service(
     );
     let datanodes = DatanodeAdmin::new(
         &base.clock,
+        &base.store,
         &base.log,
         &base.nodes,
         &base.replicas,

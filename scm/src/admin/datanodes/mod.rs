@@ -6,10 +6,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use ozone_common::clock::Clock;
-use ozone_common::ids::DatanodeId;
+use ozone_common::ids::{ContainerId, DatanodeId};
 use ozone_common::units::rounded_size;
 use ozone_placement::Node;
-use ozone_proto::scm::{DrainProgressResponse, SetOperationalStateRequest, SurveyRequest};
+use ozone_proto::scm::{DrainProgressResponse, SetOperationalStateRequest, Survey, SurveyRequest};
 
 use crate::cluster::ClusterMap;
 use crate::container::replicas::Replicas;
@@ -19,6 +19,7 @@ use crate::log::Log;
 use crate::node::{Absence, NodeView, Nodes, OperationalState, is_maintenance};
 use crate::replication::drain::Drains;
 use crate::replication::{Triage, min_in_service};
+use crate::state::machine::Store;
 use crate::state::ops::{Command, SetOperationalState};
 use crate::state::rows::uuid_bytes;
 use crate::survey::Surveys;
@@ -27,6 +28,7 @@ use crate::work::WorkQueue;
 /// Takes datanodes and disks out of service, and back.
 pub(crate) struct DatanodeAdmin {
     clock: Arc<dyn Clock>,
+    store: Arc<Store>,
     log: Arc<Log>,
     nodes: Arc<Nodes>,
     replicas: Arc<Replicas>,
@@ -41,6 +43,7 @@ impl DatanodeAdmin {
     #[expect(clippy::too_many_arguments, reason = "names each dependency")]
     pub(crate) fn new(
         clock: &Arc<dyn Clock>,
+        store: &Arc<Store>,
         log: &Arc<Log>,
         nodes: &Arc<Nodes>,
         replicas: &Arc<Replicas>,
@@ -52,6 +55,7 @@ impl DatanodeAdmin {
     ) -> Arc<Self> {
         Arc::new(Self {
             clock: clock.clone(),
+            store: store.clone(),
             log: log.clone(),
             nodes: nodes.clone(),
             replicas: replicas.clone(),
@@ -82,7 +86,7 @@ impl DatanodeAdmin {
             self.check_enough_remain(leaving, &nodes, request.state())
                 .await?;
             match is_maintenance(request.state()) {
-                true if begins => self.check_others_answer(request, &nodes).await?,
+                true if begins => self.check_others_keep_up(request, &nodes).await?,
                 true => {}
                 false => self.check_space_remains(leaving, &nodes).await?,
             }
@@ -166,9 +170,9 @@ impl DatanodeAdmin {
         }
     }
 
-    /// Fails if the data on the datanodes of `request` would depend on one that has just gone down. SCM counts that one as
-    /// healthy until it is stale, so the maintenance would begin at once, and the stop would then cost a quorum.
-    async fn check_others_answer(
+    /// Fails if the data on the datanodes of `request` would depend on one that has just gone down, or that lags. SCM counts
+    /// that one as healthy, so the maintenance would begin at once, and the stop would then cost a quorum.
+    async fn check_others_keep_up(
         &self,
         request: &SetOperationalStateRequest,
         nodes: &[NodeView],
@@ -181,14 +185,32 @@ impl DatanodeAdmin {
         if survey.blocking_containers.is_none() && survey.blocking_pipelines.is_empty() {
             return Ok(());
         }
-        let mut staying = nodes.iter().filter(|it| it.is_writable());
-        match staying.find_map(|it| survey.unreachable.get_key_value(&it.id.to_string())) {
-            Some((id, cause)) => Err(ScmError::Refused(format!(
-                "Datanode {id} is down ({cause}), so a further stop would leave data without a quorum. \
-                 Start that datanode, or wait until SCM has replaced its copies"
-            ))),
-            None => Ok(()),
+        let staying = Vec::from_iter(nodes.iter().filter(|it| it.is_writable()).map(|it| it.id));
+        let mut cause = straggler(&survey, &staying);
+        // A member can follow the log, and still lack the data. A drain would not wait for that in an open container.
+        for id in survey.blocking_containers.iter().flat_map(|it| &it.ids) {
+            let found = self
+                .store
+                .model()
+                .container(ContainerId(id.cast_unsigned()));
+            let has_members = |it: &Container| {
+                let members = it.members.iter().filter(|it| staying.contains(it));
+                it.accepts_commits()
+                    && !it.is_striped()
+                    && members.count() >= min_in_service(it.replication)
+            };
+            if cause.is_none() && found.is_some_and(|it| has_members(&it)) {
+                cause = Some(format!(
+                    "Another datanode lacks the last writes of container {id}"
+                ));
+            }
         }
+        cause.map_or(Ok(()), |cause| {
+            Err(ScmError::Refused(format!(
+                "{cause}, so a further stop would leave data without a quorum. \
+                 Start the datanodes that are down, and wait until `ozone doctor` finds no problem"
+            )))
+        })
     }
 
     /// Fails if the datanodes that stay cannot take the replicas of those that leave. None can take one that it has already.
@@ -270,5 +292,48 @@ impl DatanodeAdmin {
             .drain_progress(&ids, &self.cluster.node_views(), |_| false)
             .await;
         DrainProgressResponse { datanodes }
+    }
+}
+
+/// Describes one of the `staying` datanodes on which a survey with obstacles could not count.
+fn straggler(survey: &Survey, staying: &[DatanodeId]) -> Option<String> {
+    staying.iter().map(ToString::to_string).find_map(|id| {
+        let mut lagging = survey.lagging.iter();
+        let lagging = lagging.find(|it| {
+            it.datanode_uuid == id && survey.blocking_pipelines.contains(&it.pipeline_id)
+        });
+        Some(match (survey.unreachable.get(&id), lagging) {
+            (Some(cause), _) => format!("Datanode {id} is down ({cause})"),
+            (None, Some(it)) => format!("Datanode {id} lags in pipeline {}", it.pipeline_id),
+            _ if survey.searching.contains(&id) => {
+                format!("Datanode {id} still searches for lost block files")
+            }
+            _ => return None,
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use ozone_proto::scm::LaggingMember;
+
+    use super::*;
+    use crate::testing::node_id;
+
+    #[test]
+    fn a_member_that_answers_but_lags_is_named_if_its_pipeline_needs_it() {
+        let survey = |blocked: &str| Survey {
+            lagging: vec![LaggingMember {
+                pipeline_id: "p".to_owned(),
+                datanode_uuid: node_id(2).to_string(),
+            }],
+            blocking_pipelines: vec![blocked.to_owned()],
+            ..Survey::default()
+        };
+        let staying = [node_id(2), node_id(3)];
+        let expected = format!("Datanode {} lags in pipeline p", node_id(2));
+        assert_eq!(straggler(&survey("p"), &staying), Some(expected));
+        assert_eq!(straggler(&survey("other"), &staying), None);
+        assert_eq!(straggler(&survey("p"), &staying[1..]), None);
     }
 }
