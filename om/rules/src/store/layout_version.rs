@@ -125,7 +125,9 @@ impl Feature {
     /// Returns the first layout with this feature. Logs hold these numbers, so they never change.
     pub const fn layout(self) -> LayoutVersion {
         LayoutVersion(match self {
-            Self::MirrorHistory | Self::MountRetention | Self::OmittedLinks | Self::KeptBuckets => 19,
+            Self::MirrorHistory | Self::MountRetention | Self::OmittedLinks | Self::KeptBuckets => {
+                19
+            }
             Self::CopiedAclBits
             | Self::BorrowedMaps
             | Self::TemporaryVersions
