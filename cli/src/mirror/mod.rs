@@ -131,7 +131,11 @@ impl Run<'_> {
             MirrorCommand::Failover { target, force } => {
                 let target = self.open(&target, None).await?;
                 Box::pin(transfers::fail_over(&target, force)).await?;
-                Box::pin(transfers::status(&Destination::Bucket(target), render)).await?;
+                Box::pin(transfers::status(
+                    &Destination::Bucket(Box::new(target)),
+                    render,
+                ))
+                .await?;
                 0
             }
             MirrorCommand::Status { target } => {
@@ -151,7 +155,7 @@ impl Run<'_> {
         } else {
             let (source, target) = (self.open_from(ends).await?, self.open_to(ends).await?);
             let findings = transfers::verify_bucket(&source, &target, choices).await?;
-            (findings, Destination::Bucket(target))
+            (findings, Destination::Bucket(Box::new(target)))
         };
         findings.report(self.render)?;
         let mut left = findings.repairable();
@@ -183,7 +187,7 @@ impl Run<'_> {
     async fn end(&mut self, address: &str, file: Option<&Path>) -> Result<Destination> {
         Ok(match is_store(address) {
             true => Destination::Store(address.to_owned()),
-            false => Destination::Bucket(self.open(address, file).await?),
+            false => Destination::Bucket(Box::new(self.open(address, file).await?)),
         })
     }
 

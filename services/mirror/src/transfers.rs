@@ -25,7 +25,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub enum Destination {
     /// A bucket of this or another cluster.
-    Bucket(Bucket),
+    Bucket(Box<Bucket>),
     /// The address of a prefix in an S3 store.
     Store(String),
 }
