@@ -51,8 +51,8 @@ tarball() {
   fill "$top"
   install -D -m 644 "$work/docs/_ozone" "$top/share/zsh/site-functions/_ozone"
   install -D -m 644 -t "$top/etc/ozone" deploy/package/ozone-site.xml deploy/package/ozone-site.cluster.xml
-  install -m 644 README.md LICENSE "$top"
-  ln -s share/doc/ozone/docs "$top/docs" # For the links of README.md.
+  install -m 644 README.md CHANGELOG.md LICENSE "$top"
+  ln -s share/doc/ozone/docs "$top/docs" # For the links of README.md and CHANGELOG.md.
   tar --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner --format=gnu \
     -C "$work/tar" -c "$name" | gzip -n >"$out/$name.tar.gz"
   echo "$out/$name.tar.gz"
@@ -89,7 +89,7 @@ debian() {
   arch=$(dpkg --print-architecture)
   fill "$root/usr"
   install -D -m 644 "$work/docs/_ozone" "$root/usr/share/zsh/vendor-completions/_ozone"
-  install -m 644 README.md "$root/usr/share/doc/ozone"
+  install -m 644 README.md CHANGELOG.md "$root/usr/share/doc/ozone"
   install -m 644 LICENSE "$root/usr/share/doc/ozone/copyright"
   install -D -m 644 -t "$root/etc/ozone" deploy/package/ozone-site.xml deploy/package/ozone-site.cluster.xml
   size=$(du -k -s --apparent-size "$root" | cut -f1)
