@@ -197,6 +197,58 @@ fn listings_are_in_byte_order_for_any_page_size() {
     }
 }
 
+/// `aws s3 sync` merges the listing with that of its other side, and so deletes the wrong files if the order differs.
+#[test]
+fn escaped_keys_are_in_the_order_of_their_text_across_pages() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    om.bucket();
+    let names = "G Gr-é Gr/x Grz Grü Grα/␛FF Grα/α Grα/日 Gr␛80 Gr␛C4x Gr␛E2␛90␛9BFC Gr␛E4/a Gr␛E4/b Gr␛E4-c Gr␛FC␛DFe \
+                 Gr日 Gr日␛C4 Gr日α Gr日本 Gr😀 Gs␛FC H é ␛C0 ␛E9/é ␛FF 語";
+    let keys = BTreeSet::from_iter(names.split(' ').map(str::to_owned));
+    for key in &keys {
+        assert_eq!(put(&mut om, key), Status::Ok, "{key}");
+    }
+    let starts = keys
+        .iter()
+        .map(String::as_str)
+        .chain(["", "Gr␛", "Gr␛D0", "Grβ", "Gr␛E4/"]);
+    for after in starts {
+        for prefix in ["", "Gr", "Gr␛", "Gr␛E4", "Gr日", "Grα/"] {
+            for (delimiter, limit) in [
+                ("", 1),
+                ("", 3),
+                ("", 1000),
+                ("/", 1),
+                ("/", 1000),
+                ("␛", 2),
+            ] {
+                assert_eq!(
+                    list(&om, prefix, delimiter, after, limit),
+                    expected(&keys, prefix, delimiter, after),
+                    "{prefix:?} {delimiter:?} {after:?} {limit}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_directory_that_is_too_large_to_sort_lists_each_escaped_key_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    om.bucket();
+    let starts = ["α", "␛C4", "日", "␛FC"];
+    let mut keys = Vec::from_iter((0..20_004).map(|n| format!("{}{n}", starts[n % 4])));
+    for key in &keys {
+        assert_eq!(put(&mut om, key), Status::Ok, "{key}");
+    }
+    let mut found = list(&om, "", "", "", 1000);
+    found.sort();
+    keys.sort();
+    assert!(found == keys, "{} keys", found.len());
+}
+
 #[test]
 fn implicit_directories_are_removed_with_their_last_key() {
     let dir = tempfile::tempdir().unwrap();

@@ -106,16 +106,18 @@ impl Table {
             self.identify(row, is_own);
         }
         if let Some(location) = &mut inode.r#ref {
-            if prefixes::is_directory_id(location.object_id) {
+            let is_directory = prefixes::is_directory_id(location.object_id);
+            if is_directory {
                 location.object_id = self.insert(&dir, &location.name);
             }
-            (location.dir, location.name) = (
-                Some(dir),
-                entry_name(
+            location.dir = Some(dir);
+            location.name = match !is_directory && location.name.ends_with(b"/") {
+                true => KeyPart::MARKER.entry().into_owned().into(),
+                false => entry_name(
                     location.name.slice_ref(prefixes::split(&location.name).1),
                     false,
                 ),
-            );
+            };
         }
         if let Some(row) = inode
             .row

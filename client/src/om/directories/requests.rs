@@ -262,7 +262,7 @@ impl Table {
         let part = KeyPart::of_entry(&request.name);
         request.only_file = part.is_shadowed;
         // Without its slash, the empty name would be the marker of the directory above.
-        let needs_slash = part.text.is_empty() && !request.name.is_empty();
+        let needs_slash = part.text.is_empty() && !part.is_shadowed && !request.name.is_empty();
         self.entry(&mut request.dir, &mut request.name, needs_slash)
     }
 
@@ -275,8 +275,8 @@ impl Table {
             // These are the positions that `ReadDirRequest` defines.
             let part = KeyPart::of_entry(&page.after);
             page.after = match (part.text, part.is_shadowed) {
-                ([], _) => Bytes::from_static(b"/"),
                 (text, true) => [text, b"\0"].concat().into(),
+                ([], false) => Bytes::from_static(b"/"),
                 (text, false) => Bytes::copy_from_slice(text),
             };
         }
@@ -293,6 +293,13 @@ impl Table {
 
     pub(super) fn both_names(&mut self, request: &mut RenameRequest) -> Result<Option<DirRef>> {
         check_new_name(request.to_dir, &request.to_name)?;
+        if request.from_dir.is_some_and(|it| has_keys(&it))
+            && KeyPart::of_entry(&request.from_name) == KeyPart::MARKER
+        {
+            // The marker must stay with its directory. After this status, `mv` copies the content and removes it.
+            let message = "the content of a key that ends with a slash cannot be renamed: copy it";
+            return Err(ClientError::om(Status::CrossDevice, message));
+        }
         self.entry(&mut request.from_dir, &mut request.from_name, false)?;
         self.entry(&mut request.to_dir, &mut request.to_name, false)
     }

@@ -54,6 +54,8 @@ pub(crate) struct FileData {
     pub(crate) commit_queued: tokio::sync::Notify,
     /// Set while the write-back queue waits for the flush to repeat a refused commit. Receives whether it succeeded.
     pub(crate) retry: Mutex<Option<tokio::sync::oneshot::Sender<bool>>>,
+    /// The last of the row's `linked_copies` when none of them had a name.
+    pub(crate) removed_copy: std::sync::atomic::AtomicU64,
     /// Whether a flush has timed out, and the OM may still apply its commit.
     pub(crate) may_commit_late: AtomicBool,
     /// Whether a program has called fsync on the file.

@@ -108,9 +108,10 @@ pub(crate) fn live_tree(
         &metadata.write_back,
         &data.flusher,
     );
+    let (handles, requests, publisher) = (&base.handles, &metadata.requests, &data.publisher);
     LiveTree::new(
         &base.inodes,
-        &base.handles,
+        handles,
         opener,
         &lookups,
         &attributes,
@@ -118,7 +119,7 @@ pub(crate) fn live_tree(
         &io,
         &creator,
         &remover,
-        &data.publisher,
-        Editors::new(mask, &base.handles, &data.publisher, opener, &attributes),
+        publisher,
+        Editors::new(mask, handles, requests, publisher, opener, &attributes),
     )
 }

@@ -4,8 +4,12 @@
 //! close is the last. So does the release of the last handle that may write.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
+use nix::errno::Errno;
 use nix::libc;
+use ozone_common::escape::KeyPart;
 use ozone_macros::boxed_async;
 
 use super::attributes::Attributes;
@@ -20,12 +24,15 @@ use crate::errno::Result;
 use crate::host::caller::Caller;
 use crate::host::processes;
 use crate::kernel::NodeMask;
+use crate::session::requests::Requests;
 use crate::vfs::arguments::Changes;
+use crate::wire::InodeRef;
 
 /// Follows the handles that may change objects.
 pub(crate) struct Editors {
     mask: NodeMask,
     handles: Arc<HandleTable>,
+    requests: Arc<Requests>,
     publisher: Arc<Publisher>,
     opener: Arc<Opener>,
     attributes: Arc<Attributes>,
@@ -36,6 +43,7 @@ impl Editors {
     pub(crate) fn new(
         mask: NodeMask,
         handles: &Arc<HandleTable>,
+        requests: &Arc<Requests>,
         publisher: &Arc<Publisher>,
         opener: &Arc<Opener>,
         attributes: &Arc<Attributes>,
@@ -43,6 +51,7 @@ impl Editors {
         Self {
             mask,
             handles: handles.clone(),
+            requests: requests.clone(),
             publisher: publisher.clone(),
             opener: opener.clone(),
             attributes: attributes.clone(),
@@ -76,6 +85,50 @@ impl Editors {
         Ok(())
     }
 
+    /// Fails with EPERM for the content of a directory's marker, and while the object has a linked copy with a name.
+    ///
+    /// `link` makes a copy, which a write would silently miss. A program that claims a name with `link` and then removes
+    /// the old one has no copy left, and may write.
+    async fn check_editable(&self, caller: &Caller, inode: &Inode) -> Result<()> {
+        if KeyPart::of_entry(&inode.reference().name) == KeyPart::MARKER {
+            return Err(Errno::EPERM.into());
+        }
+        let removed = &inode.data().removed_copy;
+        let copies = inode.with_row(|row| match row.linked_copies.last() {
+            Some(last) if *last != removed.load(Ordering::Relaxed) => row.linked_copies.clone(),
+            _ => Vec::new(),
+        });
+        for &id in &copies {
+            let copy = InodeRef {
+                dir: Some(inode.parent()),
+                name: Bytes::new(),
+                object_id: id,
+            };
+            let found = self.requests.drain_and_call(caller, |ns| {
+                let copy = copy.clone();
+                async move { ns.get_attr(copy).await }
+            });
+            let has_name = match found.await {
+                Ok(found) => found
+                    .row
+                    .is_some_and(|row| row.nlink > 0 && row.noncurrent_key().is_none()),
+                Err(error) if error.is(Errno::ESTALE) => false,
+                Err(error) => return Err(error),
+            };
+            if has_name {
+                tracing::warn!(
+                    name = ?inode.reference().name,
+                    "a link in an object store is a copy, which a write would miss: remove the other name, or use a filesystem bucket"
+                );
+                return Err(Errno::EPERM.into());
+            }
+        }
+        if let Some(last) = copies.last() {
+            removed.store(*last, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
     /// Runs a change of the content through `handle`.
     pub(super) async fn edit<T, F: Future<Output = Result<T>>>(
         &self,
@@ -85,6 +138,9 @@ impl Editors {
         change: impl FnOnce() -> F,
     ) -> Result<T> {
         let file = self.handles.file(handle)?;
+        if file.inode.is_in_object_store() {
+            self.check_editable(caller, &file.inode).await?;
+        }
         if file
             .owners
             .get()
@@ -109,6 +165,7 @@ impl Editors {
         file: Option<&FileHandle>,
         changes: Changes,
     ) -> Result<AttrReply> {
+        self.check_editable(caller, inode).await?;
         if changes.size != Some(0) {
             check_publishable(inode, file)?;
         }

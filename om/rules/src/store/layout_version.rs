@@ -111,6 +111,10 @@ pub enum Feature {
     GdprDeletions,
     /// The keys of a filesystem bucket have escapes, and mounts can remove the keys of an object store that are no paths.
     EscapedNames,
+    /// S3 deletes symbolic links and special files.
+    SpecialKeys,
+    /// The source and the copy of a link in an object store record each other.
+    LinkedCopies,
     /// A `Deny` also applies to the keys that the rename of a directory makes, and in a session policy to the source of a link.
     DenialsOfTargets,
     /// A mount can send its queue after an eviction, and changes of extended attributes set the stamp that fences it.
@@ -157,6 +161,7 @@ impl Feature {
             Self::StampedEmptyObjects => 19,
             Self::QueuedRevocations | Self::KnownNamesOfChanges | Self::GdprDeletions => 19,
             Self::EscapedNames | Self::DenialsOfTargets => 19,
+            Self::SpecialKeys | Self::LinkedCopies => 19,
             Self::LateBatches | Self::ConditionalAttributes => 19,
             Self::DefaultUndelete | Self::KeptAncestors | Self::KeptLosses | Self::NarrowCopies => {
                 19

@@ -2,12 +2,13 @@
 
 use ozone_model::prefixes::split;
 use ozone_model::{CopiedBits, PosixAcl, acl};
-use ozone_om_schema::DraftKey;
+use ozone_om_schema::{DraftKey, FileId};
+use ozone_proto::ids::ObjectId;
 use ozone_proto::journal::{JournalOperation, WriteSource};
 use ozone_proto::namespace::{
     CreateRequest, CreateResponse, DirRef, DraftRow, Inode, InodeKind, InodeRef, InodeRow,
-    LinkRequest, LinkResponse, RenameRequest, RenameResponse, SetAttrRequest, SetAttrResponse,
-    UnlinkRequest, UnlinkResponse,
+    LinkRequest, LinkResponse, OpenHolders, RenameRequest, RenameResponse, SetAttrRequest,
+    SetAttrResponse, UnlinkRequest, UnlinkResponse,
 };
 use ozone_proto::om::Status;
 
@@ -21,8 +22,8 @@ use crate::state::content::etag;
 use crate::state::journal;
 use crate::state::namespace::markers;
 use crate::state::namespace::{
-    self, Slot, StoredInode, bucket_layout, drafts, kept_drafts, kept_files, prefixes, unlink,
-    versions,
+    self, Slot, StoredInode, bucket_layout, drafts, kept_drafts, kept_files, locations, prefixes,
+    unlink, versions,
 };
 use crate::state::target::Target;
 use crate::state::unfinished;
@@ -31,6 +32,8 @@ use crate::tables;
 
 /// The digest of no bytes.
 const EMPTY_MD5: &str = "d41d8cd98f00b204e9800998ecf8427e";
+/// A file records so many of its linked copies, the latest ones.
+const MAX_LINKED_COPIES: usize = 16;
 
 /// Returns the file or directory that has the path of `name`. Refuses a name that is no path, or whose directory is gone.
 fn occupant(
@@ -115,7 +118,7 @@ pub(crate) fn create(
     let row = if is_directory {
         new_objects::settle_owner(apply, &mut row, root, &[])?;
         (row.kept, row.is_from_mkdir) = (true, true);
-        put_marker(apply, root, name, row)?;
+        put_marker(apply, root, name, row, None)?;
         directory(apply, root, name)?
     } else {
         apply.name_changed(root, name);
@@ -156,10 +159,11 @@ fn put_marker(
     root: &DirRef,
     prefix: &[u8],
     mut row: InodeRow,
+    holders: Option<&OpenHolders>,
 ) -> Result<InodeRow> {
     etag::set(&mut row, EMPTY_MD5);
     forget_emptied(apply, root, prefix)?;
-    super::install(apply, root, prefix, &mut row, None)?;
+    super::install(apply, root, prefix, &mut row, holders)?;
     journal::record(apply, JournalOperation::Write, (root, prefix), &row)?;
     apply.touch_directory(root, 0)?;
     Ok(row)
@@ -226,7 +230,7 @@ pub(crate) fn set_directory_attr(
             markers::check_claim(apply, root, prefix, &row)?;
             match old {
                 Some(it) => apply.store_unchanged(&it.slot, &row).map(|()| row)?,
-                None => put_marker(apply, root, prefix, row)?,
+                None => put_marker(apply, root, prefix, row, None)?,
             }
         }
     };
@@ -291,6 +295,10 @@ pub(crate) fn link(
         ..super::copy(apply, root, (name, object_id), &source)?
     };
     super::settle_rights(apply, root, name, &mut row, true)?;
+    if apply.command.layout.has(Feature::LinkedCopies) {
+        row.linked_copies = record_copy(apply, root, &source, object_id)?;
+        row.has_moved = true;
+    }
     if drafts::is_abandoned(apply, root, &source)? {
         let record = DraftRow {
             abandoned_ms: apply.time_ms().max(1),
@@ -309,21 +317,57 @@ pub(crate) fn link(
     })
 }
 
+/// Adds the new `copy` to the linked copies of `source`, and of the earlier copies that still have a name. Returns those of the new
+/// one. Mounts ask for a copy by its id alone, which finds only a key with `has_moved`.
+fn record_copy(
+    apply: &mut Apply<'_>,
+    root: &DirRef,
+    source: &InodeRow,
+    copy: u64,
+) -> Result<Vec<u64>> {
+    let mut named = Vec::new();
+    let latest = source
+        .linked_copies
+        .iter()
+        .rev()
+        .take(MAX_LINKED_COPIES - 1);
+    for id in latest.rev().chain([&source.object_id]) {
+        let file = FileId::new(root.bucket(), ObjectId(*id));
+        let found = locations::find_file_in(apply, root.volume(), file)?;
+        named.extend(found.filter(|it| matches!(it.slot, Slot::Key { .. } | Slot::Draft(_))));
+    }
+    let ids = Vec::from_iter(named.iter().map(|it| it.row.object_id));
+    for StoredInode { slot, mut row } in named {
+        let others = ids.iter().copied().filter(|id| *id != row.object_id);
+        row.linked_copies = others.chain([copy]).collect();
+        (row.has_moved, row.update_id) = (true, apply.index);
+        apply.store(&slot, &row)?;
+    }
+    Ok(ids)
+}
+
 /// Removes a file with its draft and its object, or an empty directory.
 pub(crate) fn unlink(
     request: &UnlinkRequest,
     root: &DirRef,
     apply: &mut Apply<'_>,
 ) -> Result<UnlinkResponse> {
-    prefixes::check_known_parent(apply, root, &request.name, request.known_dir)?;
     let (name, holders) = (&request.name, request.holders.as_ref());
+    let has_escapes = apply.command.layout.has(Feature::EscapedNames);
+    if has_escapes && !request.directory && name.ends_with(b"/") {
+        return empty_marker(request, root, apply);
+    }
+    prefixes::check_known_parent(apply, root, name, request.known_dir)?;
     let found =
         departing(apply, root, name, request.directory)?.ok_or_else(|| refuse::not_found(name))?;
     if ![0, found.row.object_id].contains(&request.object_id) {
         return Err(refuse::stale(request.object_id));
     }
     inode::unlink::check_kind(request.directory, &found)?;
-    if request.directory && prefixes::has_names(apply, root, name, Some(b""))? {
+    if request.directory
+        && (prefixes::has_names(apply, root, name, Some(b""))?
+            || (has_escapes && prefixes::marker_content(apply, root, name)?.is_some()))
+    {
         return Err(OmError::refused(
             Status::DirectoryNotEmpty,
             format!("{} is not empty", String::from_utf8_lossy(name)),
@@ -335,12 +379,10 @@ pub(crate) fn unlink(
     kept_drafts::erase(apply, root, name)?;
     if let Some(object) = namespace::child(apply, root, name)? {
         // A marker is never open.
-        let unopened = request
-            .directory
-            .then(|| ozone_proto::namespace::OpenHolders {
-                object_id: object.row.object_id,
-                sessions: Vec::new(),
-            });
+        let unopened = request.directory.then(|| OpenHolders {
+            object_id: object.row.object_id,
+            sessions: Vec::new(),
+        });
         unlink::drop_name(apply, root, name, object, unopened.as_ref().or(holders))?;
     }
     apply.touch_directory(root, 0)?;
@@ -349,6 +391,32 @@ pub(crate) fn unlink(
         object_id: found.row.object_id,
         nlink: 0,
         parent: parent(apply, root, name)?,
+    })
+}
+
+/// Removes the content of a marker. An empty marker takes its place, so that the directory stays with its permissions.
+fn empty_marker(
+    request: &UnlinkRequest,
+    root: &DirRef,
+    apply: &mut Apply<'_>,
+) -> Result<UnlinkResponse> {
+    let prefix = &request.name;
+    prefixes::check_known(apply, root, prefix, request.known_dir)?;
+    let old = prefixes::marker_content(apply, root, prefix)?
+        .ok_or_else(|| refuse::not_found(prefix))?
+        .row;
+    if ![0, old.object_id].contains(&request.object_id) {
+        return Err(refuse::stale(request.object_id));
+    }
+    let row = InodeRow {
+        kept: old.kept,
+        ..prefixes::with_rights_of(new_row(&CreateRequest::default(), root, apply)?, &old)
+    };
+    put_marker(apply, root, prefix, row, request.holders.as_ref())?;
+    Ok(UnlinkResponse {
+        object_id: old.object_id,
+        nlink: 0,
+        parent: without_location(directory(apply, root, prefix)?),
     })
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use ozone_proto::ids::ObjectId;
-use ozone_proto::namespace::{DirRef, InodeKind, OpenHolders};
+use ozone_proto::namespace::{DirRef, OpenHolders};
 use ozone_proto::om::{DeleteKeyRequest, DeleteKeyResponse, Status};
 use ozone_proto::version;
 
@@ -22,6 +22,7 @@ use crate::state::namespace::{
     self, StoredInode, bucket_layout, implied, key_path, unlink, versions,
 };
 use crate::state::usage;
+use crate::store::layout_version::Feature;
 
 impl Operation for DeleteKeyRequest {
     type Reply = DeleteKeyResponse;
@@ -176,14 +177,14 @@ pub(crate) struct Object {
 }
 
 impl Object {
-    /// Only a key with a trailing slash matches a directory, and only a key without one matches a file. Inodes that S3
-    /// does not list are not found.
+    /// Only a key with a trailing slash matches a directory, and only a key without one matches another inode.
     pub(crate) fn find(apply: &Apply<'_>, root: &DirRef, key: &str) -> Result<Option<Self>> {
         let Some((dir, name, found)) = key_path::resolve(apply, root, key)? else {
             return Ok(None);
         };
         let directory = namespace::is_dir(&found.row);
-        let listed = directory || namespace::kind(&found.row) == InodeKind::File;
+        let listed =
+            !namespace::is_special(&found.row) || apply.command.layout.has(Feature::SpecialKeys);
         let matches = listed && directory == bucket_layout::of(root).is_directory_name(key);
         Ok(matches.then_some(Self { dir, name, found }))
     }

@@ -40,19 +40,30 @@ pub(crate) struct Key {
 }
 
 /// Whether the inode's key ends with a slash: true for a directory, and for an object-store key created with one.
-/// Returns `None` for inodes other than files and directories, which S3 does not expose.
 fn has_slash(info: &KeyInfo) -> Option<bool> {
     let inode = info.inode.as_ref()?;
     match inode.row.as_ref()?.kind() {
         InodeKind::Directory => Some(true),
-        InodeKind::File => Some(inode.r#ref.as_ref()?.name.ends_with(b"/")),
-        _ => None,
+        _ => Some(inode.r#ref.as_ref()?.name.ends_with(b"/")),
     }
 }
 
 impl Key {
-    /// Fails with `NoSuchKey` if a directory was requested as a file or vice versa, or if the inode is neither.
+    /// Like [`listed`](Self::listed), but refuses a symbolic link or a special file. A copy of its tree must fail on it, and
+    /// clients may take `NoSuchKey` for a deletion since their listing.
     pub(crate) fn new(info: KeyInfo, requested: &str) -> S3Result<Self> {
+        let key = Self::listed(info, requested)?;
+        if key.is_special() {
+            return Err(s3_error!(
+                InvalidRequest,
+                "The key is a symbolic link or a special file, which S3 cannot read: exclude it, or use a mount"
+            ));
+        }
+        Ok(key)
+    }
+
+    /// Fails with `NoSuchKey` if a directory was requested as a file or vice versa.
+    fn listed(info: KeyInfo, requested: &str) -> S3Result<Self> {
         if has_slash(&info) != Some(version::split(requested).0.ends_with('/')) {
             return Err(no_such_key());
         }
@@ -63,9 +74,15 @@ impl Key {
         })
     }
 
+    fn is_special(&self) -> bool {
+        !self.info.is_file() && has_slash(&self.info) == Some(false)
+    }
+
+    /// Returns the size that a listing shows.
     pub(crate) fn size(&self) -> u64 {
         match self.info.is_file() {
             true => self.info.data_size,
+            false if self.is_special() => self.info.data_size.max(1),
             false => 0,
         }
     }
@@ -230,7 +247,11 @@ impl Gateway {
                 s3cmd::add_md5(&mut info, reader.take(), self.memory_of(&objects)).await?;
             }
         }
-        let key = Key::new(info, &requested.key)?;
+        // Some clients send a HEAD for each key of a listing.
+        let key = match request.method == Method::HEAD {
+            true => Key::listed(info, &requested.key)?,
+            false => Key::new(info, &requested.key)?,
+        };
         if key.info.is_file() {
             sse.check_source(key.info.encryption())?;
         }

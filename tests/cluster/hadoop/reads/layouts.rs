@@ -79,15 +79,10 @@ fn files_of_a_mount_have_their_content_and_its_checksum() {
     }
 
     symlink("plain", dir.join("symlink")).unwrap();
+    let refused = ofs.open("/vol/bucket/symlink").unwrap_err();
+    assert_eq!(refused.class, "OMException", "{refused:?}");
     fs::create_dir(dir.join("dir")).unwrap();
-    for name in [
-        "",
-        "symlink",
-        "dir",
-        "absent",
-        "plain/below",
-        ".snapshot/snap",
-    ] {
+    for name in ["", "dir", "absent", "plain/below", ".snapshot/snap"] {
         let refused = ofs.open(&format!("/vol/bucket/{name}")).unwrap_err();
         assert_eq!(
             refused.class, "FileNotFoundException",

@@ -138,6 +138,7 @@ fn no_call_of_a_reader_publishes_an_abandoned_edit() {
     assert_eq!(fixture.get("new/moved").unwrap(), b"old");
     drop(reader);
     await_drafts(&fixture, "new/link new/moved*");
+    fs::remove_file(at("new/moved")).unwrap();
     drop(append(&at("new/link"), "ed"));
     assert_eq!(fixture.get("new/link").unwrap(), b"edited");
 }

@@ -153,6 +153,46 @@ fn a_link_is_a_copy_that_never_replaces_a_name() {
 }
 
 #[test]
+fn a_write_that_would_miss_a_linked_copy_is_refused() {
+    let fixture = Fixture::shared();
+    let second = fixture.cluster.mount_again();
+    let (here, there) = (fixture.root(), fixture.root_in(&second));
+    let write = |path: &Path| OpenOptions::new().append(true).open(path)?.write_all(b"+");
+    let mut first = append(&here.join("a"), "text");
+    for name in ["b", "c"] {
+        fs::hard_link(here.join("a"), here.join(name)).unwrap();
+    }
+    assert_eq!(errno(first.write(b"+")), Errno::EPERM);
+    first.sync_all().unwrap();
+    fs::rename(here.join("c"), here.join("d")).unwrap();
+    for path in ["a", "b", "d"]
+        .into_iter()
+        .flat_map(|it| [here.join(it), there.join(it)])
+    {
+        assert_eq!(errno(write(&path)), Errno::EPERM, "{path:?}");
+        assert_eq!(errno(File::create(&path)), Errno::EPERM, "{path:?}");
+        assert_eq!(fs::read(&path).unwrap(), b"text");
+    }
+
+    // The writes through a removed name would be lost.
+    fs::remove_file(here.join("a")).unwrap();
+    assert_eq!(errno(first.write(b"+")), Errno::EPERM);
+    assert_eq!(errno(write(&here.join("b"))), Errno::EPERM);
+    // A replaced name has no copy left.
+    fixture.put("d", b"other");
+    for path in [here.join("b"), there.join("b"), here.join("d")] {
+        write(&path).unwrap();
+    }
+    assert_eq!(fixture.get("b").unwrap(), b"text++");
+
+    fs::write(here.join("temporary"), "claim").unwrap();
+    fs::hard_link(here.join("temporary"), here.join("claimed")).unwrap();
+    fs::remove_file(here.join("temporary")).unwrap();
+    write(&here.join("claimed")).unwrap();
+    assert_eq!(fixture.get("claimed").unwrap(), b"claim+");
+}
+
+#[test]
 fn a_second_read_needs_no_request_and_implied_directories_follow_their_bucket() {
     let fixture = Fixture::shared();
     for n in 0..20 {

@@ -28,6 +28,10 @@ fn the_mount_shows_all_keys_and_escapes_those_that_are_no_paths() {
     let files = [
         ("100%", "100%"),
         ("a␛file", "a"),
+        ("a/␛file", "a/"),
+        ("z/␛file", "z/"),
+        ("␛/␛file", "/"),
+        ("␛/␛/␛file", "//"),
         ("a/b␛file", "a/b"),
         ("a/␛/b", "a//b"),
         ("a/b/c", "a/b/c"),
@@ -98,6 +102,42 @@ fn an_escaped_name_follows_its_key_and_can_be_renamed_and_removed() {
     });
     run(&root, "rm", &["-r", "d"]);
     assert_eq!(fixture.list(&[]), [""; 0]);
+}
+
+#[test]
+fn the_content_of_a_key_that_ends_with_a_slash_is_copied_and_removed_with_its_directory() {
+    let fixture = Fixture::shared();
+    let (root, copy) = (fixture.root(), tempfile::tempdir().unwrap());
+    for dir in ["d", "d/e"] {
+        fs::create_dir(root.join(dir)).unwrap();
+    }
+    fs::write(root.join("d/file"), "file").unwrap();
+    assert_eq!(walk(&root).len(), 3);
+    for key in ["d/", "d/e/"] {
+        fixture.put(key, key.as_bytes());
+    }
+    run(&root, "cp", &["-r", "d", copy.path().to_str().unwrap()]);
+    for (path, key) in [("d/␛file", "d/"), ("d/e/␛file", "d/e/")] {
+        assert_eq!(fs::read_to_string(copy.path().join(path)).unwrap(), key);
+    }
+
+    let content = root.join("d/e/␛file");
+    assert_eq!(errno(fs::write(&content, "new")), Errno::EPERM);
+    assert_eq!(errno(fs::remove_dir(root.join("d/e"))), Errno::ENOTEMPTY);
+    assert_eq!(errno(fs::write(root.join("␛file"), "")), Errno::EINVAL);
+    fs::set_permissions(root.join("d/e"), fs::Permissions::from_mode(0o700)).unwrap();
+    let open = File::open(&content).unwrap();
+    run(&root, "mv", &["d/e/␛file", "moved"]);
+    assert_eq!(fixture.get("moved").unwrap(), b"d/e/");
+    assert_eq!(std::io::read_to_string(open).unwrap(), "d/e/");
+    assert_eq!(fixture.get("d/e/").unwrap(), b"");
+    assert_eq!(
+        fs::metadata(root.join("d/e")).unwrap().mode() & 0o777,
+        0o700
+    );
+    assert_eq!(fs::read_dir(root.join("d/e")).unwrap().count(), 0);
+    run(&root, "rm", &["-r", "d"]);
+    assert_eq!(fixture.list(&[]), ["moved"]);
 }
 
 #[test]

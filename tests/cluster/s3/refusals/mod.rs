@@ -216,14 +216,70 @@ fn a_delete_with_an_unsupported_precondition_deletes_nothing() {
 }
 
 #[test]
-fn s3_does_not_delete_hidden_symlinks() {
+fn a_copy_of_a_tree_fails_on_exactly_its_links_and_special_files() {
     let store = store("links");
     let root = store.cluster.mountpoint().join("s3v").join(&store.bucket);
-    std::os::unix::fs::symlink("nowhere", root.join("ln")).unwrap();
-    store.assert_absent("ln");
-    store.assert_absent("ln/");
-    assert_eq!(store.call(("DELETE", "ln", &[]), &[], b"").status, 204);
-    assert!(root.join("ln").is_symlink());
+    store.put("file", b"text");
+    std::os::unix::fs::symlink("file", root.join("link")).unwrap();
+    nix::unistd::mkfifo(&root.join("pipe"), nix::sys::stat::Mode::S_IRWXU).unwrap();
+
+    let (copy, url) = (
+        tempfile::tempdir().unwrap(),
+        format!("s3://{}", store.bucket),
+    );
+    let mut sync = store.s3.aws_command();
+    let output = sync
+        .args(["s3", "sync", &url])
+        .arg(copy.path())
+        .output()
+        .unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success(), "{errors}");
+    assert_eq!(
+        errors.matches("symbolic link or a special file").count(),
+        2,
+        "{errors}"
+    );
+    assert_eq!(std::fs::read_dir(copy.path()).unwrap().count(), 1);
+    let line = [
+        "fs",
+        "-get",
+        &format!("/s3v/{}", store.bucket),
+        &format!("{}/fs", copy.path().display()),
+    ];
+    assert!(!store.cluster.ozone(&line).status.success());
+    assert_eq!(
+        std::fs::read_dir(copy.path().join("fs")).unwrap().count(),
+        1
+    );
+
+    for (key, size) in [("link", "4"), ("pipe", "1")] {
+        assert_eq!(
+            store
+                .call(("GET", "", &[("prefix", key)]), &[], b"")
+                .element("Size"),
+            size
+        );
+        let head = store.call(("HEAD", key, &[]), &[], b"");
+        assert!(
+            head.text.contains(&format!("content-length: {size}\r")),
+            "{}",
+            head.text
+        );
+        refused(
+            &store.call(("GET", key, &[]), &[], b""),
+            400,
+            "InvalidRequest",
+        );
+        let source = format!("{}/{key}", store.bucket);
+        let copied = store.call(("PUT", "copy", &[]), &[("x-amz-copy-source", &source)], b"");
+        refused(&copied, 400, "InvalidRequest");
+        store.assert_absent(&format!("{key}/"));
+    }
+    assert_eq!(store.call(("DELETE", "link", &[]), &[], b"").status, 204);
+    assert!(!root.join("link").is_symlink());
+    store.assert_content("file", b"text");
+    store.s3.aws(&["s3", "rb", "--force", &url]);
 }
 
 #[test]

@@ -355,8 +355,15 @@ impl Creator {
         let created = update_parent(&parent, created, issued, |created| created.parent.take())?;
         // The new link count is not cached while a background commit is in flight.
         self.queue.drain_inode(&inode).await?;
-        self.entries
-            .register_entry(&parent, name, created.inode.unwrap_or_default(), issued)
+        let created = created.inode.unwrap_or_default();
+        // In an object store, the link has changed the rows of its source and of earlier copies. The OM sends no notice of that.
+        for id in created.row.iter().flat_map(|row| &row.linked_copies) {
+            if let Some(changed) = self.inodes.peek(*id) {
+                // The link exists, even if another client has removed this file since.
+                let _ = Box::pin(self.requests.refresh(&changed)).await;
+            }
+        }
+        self.entries.register_entry(&parent, name, created, issued)
     }
 }
 

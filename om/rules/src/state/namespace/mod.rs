@@ -514,6 +514,11 @@ fn find_by_id(
     }
 }
 
+/// Whether `row` is a symbolic link, a device, a pipe or a socket.
+pub fn is_special(row: &InodeRow) -> bool {
+    !matches!(kind(row), InodeKind::File | InodeKind::Directory)
+}
+
 /// Returns whether the directory has no entries.
 pub fn is_empty(rows: &impl Rows, dir: &DirRef) -> Result<bool> {
     match level(dir) {

@@ -61,6 +61,9 @@ pub fn lookup(request: &LookupRequest, rows: &impl Rows) -> Result<LookupRespons
 /// Lookup of a path in an object store. A directory is named by its prefix.
 fn lookup_path(request: &LookupRequest, root: &DirRef, rows: &impl Rows) -> Result<LookupResponse> {
     let path = &request.name[..];
+    if request.only_file && (path.is_empty() || path.ends_with(b"/")) {
+        return lookup_marker_content(request, root, rows);
+    }
     prefixes::check_known_parent(rows, root, path, request.known_dir)?;
     let found = if path.ends_with(b"/") {
         // Only the slash tells the directory with the empty name from the one above it.
@@ -84,6 +87,24 @@ fn lookup_path(request: &LookupRequest, root: &DirRef, rows: &impl Rows) -> Resu
     Ok(LookupResponse {
         inode: Some(namespace::inode(root, name, without_map(found.row))),
         hides_key: hides_key || namespace::check_name(split(name).1).is_err(),
+        absence_leased: false,
+    })
+}
+
+fn lookup_marker_content(
+    request: &LookupRequest,
+    root: &DirRef,
+    rows: &impl Rows,
+) -> Result<LookupResponse> {
+    let prefix = &request.name[..];
+    prefixes::check_known(rows, root, prefix, request.known_dir)?;
+    let found = prefixes::marker_content(rows, root, prefix)?;
+    if found.is_none() && !request.absent_ok {
+        return Err(refuse::not_found(prefix));
+    }
+    Ok(LookupResponse {
+        inode: found.map(|it| namespace::inode(root, prefix, without_map(it.row))),
+        hides_key: true,
         absence_leased: false,
     })
 }

@@ -28,6 +28,12 @@ fn ms(ns: u64) -> u64 {
     ns / 1_000_000
 }
 
+/// Returns the size that S3 and Hadoop show. A special file has one byte, because a client may copy an empty file without
+/// the read that would fail.
+pub fn listed_size(row: &InodeRow) -> u64 {
+    row.size.max(namespace::is_special(row).into())
+}
+
 /// Converts an inode to a key. `inode_ref` is an extension for this project's clients, which read by inode.
 pub fn of(names: Names<'_>, row: InodeRow, inode_ref: Option<Inode>) -> KeyInfo {
     let replication = row.replication.unwrap_or_default();

@@ -6,19 +6,22 @@
 //!
 //! A directory is listed as a key with a trailing slash only if it is empty, or would stay without its keys.
 //!
+//! Symbolic links and special files are listed, so that a copy of the tree fails on them instead of leaving them out.
+//!
 //! An object-store bucket already stores its keys in listing order.
 
+use ozone_common::escape;
 use ozone_model::Redundancy;
-use ozone_proto::namespace::{DirRef, InodeKind, InodeRow, ObjectChecksum};
+use ozone_proto::namespace::{DirRef, InodeRow, ObjectChecksum};
 use ozone_proto::om::{ListObjectsRequest, ListObjectsResponse, ListedObject};
 use ozone_proto::version::VersionId;
 
-use super::PAGE_BYTES;
+use super::{PAGE_BYTES, key_info};
 use crate::error::{Result, refuse};
 use crate::state::arrival;
 use crate::state::content::etag;
 use crate::state::namespace::cursor::{Order, TreeCursor, before};
-use crate::state::namespace::{self, bucket_layout, flat, implied, key_path, versions};
+use crate::state::namespace::{self, bucket_layout, flat, implied, versions};
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -40,14 +43,13 @@ pub fn list(request: &ListObjectsRequest, rows: &impl Rows) -> Result<ListObject
         snapshot: rows.snapshot(),
         ..namespace::bucket_root(&bucket)
     };
-    let prefix = key_path::stored(rows, &root, request.prefix());
-    let after = key_path::stored(rows, &root, request.after());
+    let (prefix, after) = (request.prefix().as_bytes(), request.after());
     let mut walk = PageBuilder {
         rows,
         root,
-        prefix: &prefix,
+        prefix,
         delimiter: request.delimiter().as_bytes(),
-        from: successor(&after).max(prefix.to_vec()),
+        from: successor(after).max(prefix.to_vec()),
         limit,
 
         page: ListObjectsResponse::default(),
@@ -55,17 +57,14 @@ pub fn list(request: &ListObjectsRequest, rows: &impl Rows) -> Result<ListObject
         bytes: 0,
         arrivals: Vec::new(),
     };
-    if walk.common_prefix(&after).as_deref() == Some(&after[..]) {
+    if walk.common_prefix(after).as_deref() == Some(after) {
         // The previous page ended with this common prefix, so skip all its keys.
-        walk.from = prefix_end(&after);
+        walk.from = prefix_end(after);
     }
     if request.versions() && bucket.versioning.is_some() {
         walk.versions(&root, request)?;
     } else {
         bucket_layout::of(&root).list_objects(&root, &mut walk)?;
-        // An escape can sort differently from its byte, and `aws s3 sync` merges two sorted lists.
-        walk.page.objects.sort_by(|a, b| a.key.cmp(&b.key));
-        walk.page.common_prefixes.sort();
     }
 
     Ok(walk.page)
@@ -228,7 +227,7 @@ impl PageBuilder<'_> {
         let path = cursor.key();
         let directory = path.ends_with(b"/");
         let end = prefix_end(path);
-        if directory && !end.is_empty() && end <= self.from {
+        if directory && !end.is_empty() && (end == self.from || self.has_passed(&end)) {
             return Ok(Flow::Continue);
         }
         let inside = path.starts_with(self.prefix);
@@ -257,6 +256,14 @@ impl PageBuilder<'_> {
         Ok(Flow::Continue)
     }
 
+    /// Whether `key` precedes the page. The walk may yield the names of a huge directory in the order of their bytes instead of
+    /// their escapes, and none of them may be skipped.
+    fn has_passed(&self, key: &[u8]) -> bool {
+        key < self.from.as_slice()
+            && (self.root.is_object_store()
+                || escape::from_text(key) < escape::from_text(&self.from))
+    }
+
     fn ancestors_ms(&self) -> u64 {
         self.arrivals.last().copied().unwrap_or(0)
     }
@@ -274,21 +281,20 @@ impl PageBuilder<'_> {
 
     fn offer(&mut self, key: &[u8], row: &InodeRow) -> Result<Flow> {
         let on = Ok(Flow::Continue);
-        let listed = matches!(namespace::kind(row), InodeKind::File | InodeKind::Directory);
-        if !listed || key < self.from.as_slice() {
+        if self.has_passed(key) {
             return on;
         }
         if let Some(group) = self.common_prefix(key) {
             return self.offer_prefix(group);
         }
 
-        let text = key_path::shown(&self.root, key);
+        let text = String::from_utf8_lossy(key);
         if !self.reserve(&text) {
             return Ok(Flow::Stop);
         }
         self.page.objects.push(ListedObject {
             key: Some(text.into_owned()),
-            size: Some(row.size),
+            size: Some(key_info::listed_size(row)),
             modification_time: Some(arrival::of_key(row, self.ancestors_ms())),
             etag: (!namespace::is_dir(row)).then(|| etag::of(row)),
             checksum: etag::checksum(row).map(|it| ObjectChecksum {
@@ -304,7 +310,7 @@ impl PageBuilder<'_> {
     }
 
     fn offer_prefix(&mut self, group: Vec<u8>) -> Result<Flow> {
-        let text = key_path::shown(&self.root, &group).into_owned();
+        let text = String::from_utf8_lossy(&group).into_owned();
         if !self.reserve(&text) {
             return Ok(Flow::Stop);
         }

@@ -4,10 +4,8 @@ use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
-use std::time::Duration;
 
 use nix::sys::stat::Mode;
-use ozone_tests::wait::wait_for;
 use serde_json::json;
 
 use super::{Site, assert_throws};
@@ -59,7 +57,8 @@ pub(super) fn entries_that_hadoop_cannot_address_break_no_listing(site: &Site) {
     site.create(DIR, &shown);
     site.create(DIR, &["12:00", "c\u{2000}", "c\u{2001}"]);
     let escaped = ["12␛3A00", "c␛E2␛80␛80", "c␛E2␛80␛81", "␛FF"];
-    let mut shown = [&shown[..], &escaped].concat();
+    let special = ["fifo", "link0", "link1", "link2", "link3", "link4"];
+    let mut shown = [&shown[..], &escaped, &special].concat();
     shown.sort_unstable();
     let sorted = |mut names: Vec<String>| {
         names.sort_unstable();
@@ -84,33 +83,16 @@ pub(super) fn entries_that_hadoop_cannot_address_break_no_listing(site: &Site) {
     let [from, to] = ["12␛3A00", "13␛3A00"].map(|it| format!("{DIR}/{it}"));
     assert!(site.ofs.rename(&from, &to).unwrap());
     assert!(dir.join("13:00").exists());
-    assert_throws(
-        site.ofs.status("/vol/odd/dir/link0"),
-        "FileNotFoundException",
-    );
-    wait_for(Duration::from_secs(120), || {
-        let log = site.cluster.log();
-        log.contains("a listing omits symbolic links")
-            .then_some(())
-            .ok_or(log)
-    });
+    // DistCp fails on exactly these entries.
+    for name in ["fifo", "link0"] {
+        let path = format!("{DIR}/{name}");
+        assert_eq!(site.ofs.status(&path).unwrap()["len"], 1);
+        assert_throws(
+            site.ofs.open(&path).map(drop),
+            "symbolic link or a special file",
+        );
+    }
     assert!(site.ofs.delete(DIR, true).unwrap());
     assert!(!dir.exists());
     assert_eq!(site.ofs.status("/vol/odd/second").unwrap()["len"], 4);
-}
-
-#[test]
-#[ignore = "make conformance"]
-fn a_call_passes_over_a_bounded_number_of_hidden_entries() {
-    let site = Site::start(&[]);
-    let dir = site.cluster.bucket("vol", "links");
-    site.cluster.await_delegation(&dir);
-    for n in 10_000..30_500 {
-        symlink("target", dir.join(n.to_string())).unwrap();
-    }
-    assert_throws(site.ofs.list("/vol/links"), "over 20000 symbolic links");
-    site.create("/vol/links", &["2"]);
-    let reads = site.cluster.om_requests("ReadDir");
-    assert_eq!(site.ofs.list("/vol/links").unwrap(), ["2"]);
-    assert!(site.cluster.om_requests("ReadDir") - reads < 200);
 }

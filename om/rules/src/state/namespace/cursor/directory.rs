@@ -14,12 +14,13 @@ use crate::tables;
 pub enum Order {
     /// By name, as in the tables: `a/`, `a.b`.
     Name,
-    /// As in S3, where a directory sorts as its name followed by a slash: `a.b`, `a/`.
+    /// As in S3, where a directory sorts as its name followed by a slash: `a.b`, `a/`. The keys of a
+    /// [`TreeCursor`](super::TreeCursor) then have escapes.
     Key,
 }
 
 /// A name and its inode.
-type Entry = (Vec<u8>, StoredInode);
+pub(super) type Entry = (Vec<u8>, StoredInode);
 
 /// Rows of one table, page by page.
 struct Pages {

@@ -4,12 +4,15 @@
 mod directory;
 #[cfg(test)]
 mod tests;
+mod text;
 
+use ozone_common::escape;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, InodeRow};
 
 pub use self::directory::Order;
 pub(crate) use self::directory::{DirectoryCursor, before};
+use self::text::TextCursor;
 use crate::error::Result;
 use crate::store::rows::Rows;
 
@@ -36,7 +39,12 @@ struct Level<'a> {
     length: usize,
     /// The relative key at which `entries` starts.
     from: Vec<u8>,
-    entries: Option<DirectoryCursor<'a>>,
+    entries: Option<Entries<'a>>,
+}
+
+enum Entries<'a> {
+    ByName(Box<DirectoryCursor<'a>>),
+    ByKey(Box<TextCursor<'a>>),
 }
 
 impl Level<'_> {
@@ -76,16 +84,30 @@ impl<'a> TreeCursor<'a> {
 
     /// Returns the name and the row of the next entry of the current directory.
     pub(crate) fn next_entry(&mut self) -> Result<Option<(Vec<u8>, InodeRow)>> {
-        let (dir, from) = (&self.level.dir, &self.level.from);
-        let entries = match &mut self.level.entries {
-            Some(entries) => entries,
-            unread => unread.insert(DirectoryCursor::at(
-                self.rows, dir, self.order, from, self.scan,
-            )?),
+        let (rows, dir, from, scan) = (self.rows, &self.level.dir, &self.level.from, self.scan);
+        let entries = match (&mut self.level.entries, self.order) {
+            (Some(entries), _) => entries,
+            (unread, Order::Name) => {
+                let cursor = DirectoryCursor::at(rows, dir, Order::Name, from, scan)?;
+                unread.insert(Entries::ByName(Box::new(cursor)))
+            }
+            (unread, Order::Key) => {
+                let cursor = TextCursor::at(rows, dir, from, scan)?;
+                unread.insert(Entries::ByKey(Box::new(cursor)))
+            }
+        };
+        let entry = match entries {
+            Entries::ByName(cursor) => cursor.next_entry()?,
+            Entries::ByKey(cursor) => cursor.next_entry()?,
         };
         self.key.truncate(self.level.length);
-        Ok(entries.next_entry()?.map(|(name, found)| {
-            self.key.extend_from_slice(&name);
+        Ok(entry.map(|(name, found)| {
+            match self.order {
+                Order::Name => self.key.extend_from_slice(&name),
+                Order::Key => self
+                    .key
+                    .extend_from_slice(escape::to_text(&name).as_bytes()),
+            }
             self.key.extend(super::is_dir(&found.row).then_some(b'/'));
             (name, found.row)
         }))

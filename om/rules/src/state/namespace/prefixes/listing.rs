@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use ozone_common::escape::KeyPart;
 use ozone_proto::namespace::{DirRef, InodeRow};
 
-use super::{describe, drafts_in, has_names, past};
+use super::{describe, drafts_in, has_names, marker_content, past};
 use crate::error::Result;
 use crate::state::namespace::{self, drafts, flat};
 use crate::store::rows::Rows;
@@ -25,7 +25,7 @@ const EMPTY_NAME: &[u8] = b"/";
 pub struct Page {
     /// The key or the prefix of each entry, with its row.
     pub entries: Vec<(Vec<u8>, InodeRow)>,
-    /// Whether the page has met keys that are no paths, or whose name a directory has.
+    /// Whether the page has met keys that are no paths, or whose name a directory has, or a marker with content.
     pub hides_keys: bool,
     /// The object ids of the listed files whose name a directory has.
     pub shadowed: Vec<u64>,
@@ -63,6 +63,13 @@ pub fn page(
         Page::default(),
     );
     let has_more = names.len() > limit;
+    if after.is_empty()
+        && let Some(marker) = marker_content(rows, root, prefix)?
+    {
+        page.hides_keys = true;
+        page.entries
+            .extend(with_all_keys.then(|| (prefix.to_vec(), marker.row)));
+    }
     // The previous page may have ended between a directory and the file of the same name.
     let previous = [prefix, after].concat();
     if with_all_keys

@@ -66,6 +66,18 @@ pub fn directory(rows: &impl Rows, root: &DirRef, prefix: &[u8]) -> Result<Optio
         .transpose()
 }
 
+/// Returns the marker of the directory `prefix` as a file, if it has content. Mounts show it as an entry of that directory.
+pub fn marker_content(
+    rows: &impl Rows,
+    root: &DirRef,
+    prefix: &[u8],
+) -> Result<Option<StoredInode>> {
+    if prefix.is_empty() {
+        return Ok(None);
+    }
+    Ok(super::child(rows, root, prefix)?.filter(|it| it.row.size > 0))
+}
+
 /// Returns the row of the directory in which `key` is an entry. Fails with `DIRECTORY_NOT_FOUND`.
 pub fn parent(rows: &impl Rows, root: &DirRef, key: &[u8]) -> Result<InodeRow> {
     let prefix = split(key).0;

@@ -11,10 +11,11 @@ use ozone_model::prefixes::{
 };
 use ozone_proto::namespace::{Change, DirRef};
 
-use super::{exists_around, index};
+use super::{exists_around, index, marker_content};
 use crate::error::Result;
 use crate::state::apply::Apply;
 use crate::state::namespace::{child, drafts};
+use crate::store::layout_version::Feature;
 use crate::tables;
 
 /// Settles the drafts and the directories of the changed keys, and rewrites their notices.
@@ -73,6 +74,11 @@ fn add_key(
             // A hidden key must still end the lease on the listing.
             let name = Some(split(entry).1).filter(|name| !name.is_empty());
             add(apply, id, name.unwrap_or(b"."));
+        } else if apply.command.has_revoked
+            && apply.command.layout.has(Feature::EscapedNames)
+            && marker_content(apply, root, prefix)?.is_some()
+        {
+            add(apply, id, b".");
         }
         if !visited.insert(id) {
             break;

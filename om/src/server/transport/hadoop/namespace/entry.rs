@@ -1,9 +1,7 @@
 //! Resolves a key to an entry, on which the native operations by inode can work.
 
 use bytes::Bytes;
-use ozone_proto::namespace::{
-    DirRef, Inode, InodeKind, InodeRef, InodeRow, ReadDirRequest, SetAttrRequest,
-};
+use ozone_proto::namespace::{DirRef, Inode, InodeRef, InodeRow, ReadDirRequest, SetAttrRequest};
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{GetKeyInfoRequest, KeyArgs, KeyInfo, Status};
 
@@ -57,13 +55,13 @@ impl Entry {
         Ok(entry)
     }
 
-    /// Looks up a file or a directory. Refuses anything else with the status `missing`.
+    /// Like [`find`](Self::find), but refuses an absent key with the status `missing`.
     pub(super) async fn get(call: &Call<'_>, args: &KeyArgs, missing: Status) -> Result<Self> {
         let found = match Self::find(call, args, &args.key_name).await {
             Err(error) if error.status() == Status::NameTooLong => None,
             found => found?,
         };
-        found.filter(Self::has_hadoop_kind).ok_or_else(|| {
+        found.ok_or_else(|| {
             let KeyArgs {
                 volume_name,
                 bucket_name,
@@ -79,14 +77,6 @@ impl Entry {
 
     pub(super) fn is_directory(&self) -> bool {
         namespace::is_dir(&self.row)
-    }
-
-    /// The protocol cannot describe symbolic links and special files.
-    pub(super) fn has_hadoop_kind(&self) -> bool {
-        matches!(
-            namespace::kind(&self.row),
-            InodeKind::File | InodeKind::Directory
-        )
     }
 
     /// Returns the reference by which the entries of this directory name it.
@@ -133,7 +123,8 @@ impl Entry {
         }
     }
 
-    /// Describes the entry as `key` in the bucket of `bucket`, without its blocks, user metadata and tags.
+    /// Describes the entry as `key` in the bucket of `bucket`, without its blocks, user metadata and tags. The protocol
+    /// cannot describe symbolic links and special files, so they are files that cannot be opened.
     pub(super) fn into_key_info(self, bucket: &KeyArgs, key: &str) -> KeyInfo {
         let names = Names {
             volume: &bucket.volume_name,
@@ -146,6 +137,8 @@ impl Entry {
         };
         let writer = self.row.hsync_client;
         KeyInfo {
+            is_file: Some(!namespace::is_dir(&self.row)),
+            data_size: key_info::listed_size(&self.row),
             metadata: Vec::from_iter((writer != 0).then(|| key_info::hsync_mark(writer))),
             tags: Vec::new(),
             ..key_info::of(names, self.row, Some(inode))

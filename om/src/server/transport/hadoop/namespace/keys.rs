@@ -5,11 +5,11 @@ use ozone_common::escape;
 use ozone_hadoop::om::{BasicKeyInfo, ListKeysLightResponse, ListStatusRequest};
 use ozone_model::hadoop::{join, split};
 use ozone_proto::om::om_request::Body;
-use ozone_proto::om::{KeyInfo, ListKeysRequest, Status};
+use ozone_proto::om::{KeyInfo, ListKeysRequest};
 
 use super::entry::Entry;
-use super::listing::{MAX_HIDDEN, SEARCH_PAGE, predecessor};
-use crate::error::{OmError, Result};
+use super::listing::predecessor;
+use crate::error::Result;
 use crate::server::transport::hadoop::call::{Call, reply_of};
 
 pub(super) async fn light(
@@ -62,28 +62,14 @@ pub(super) async fn children(
         return Ok(Vec::new());
     };
     let [prefix, start] = [prefix, start].map(|it| escape::from_text(it.as_bytes()));
-    let mut after = predecessor(&prefix).max(Bytes::copy_from_slice(&start));
-    let limit = usize::try_from(request.num_entries)
-        .unwrap_or(usize::MAX)
+    let after = predecessor(&prefix).max(Bytes::copy_from_slice(&start));
+    let limit = u32::try_from(request.num_entries)
+        .unwrap_or(u32::MAX)
         .max(1);
-    for _ in 0..=MAX_HIDDEN / SEARCH_PAGE as usize {
-        let (entries, more) = listed.children(call, after, SEARCH_PAGE).await?;
-        after = entries
-            .last()
-            .map(|it| it.location.name.clone())
-            .unwrap_or_default();
-        let shown = entries
-            .into_iter()
-            .filter(Entry::has_hadoop_kind)
-            .filter(|entry| entry.location.name.starts_with(&prefix))
-            .map(|entry| (join(key, &escape::to_text(&entry.location.name)), entry));
-        let page: Vec<_> = shown.take(limit).collect();
-        if !page.is_empty() || !more || !after.starts_with(&prefix) {
-            return Ok(page);
-        }
-    }
-    let message = format!(
-        "/{key} has over {MAX_HIDDEN} entries in a row that are no keys: use HttpFS or a mount"
-    );
-    Err(OmError::refused(Status::NotSupportedOperation, message))
+    let (entries, _) = listed.children(call, after, limit).await?;
+    let shown = entries
+        .into_iter()
+        .filter(|entry| entry.location.name.starts_with(&prefix))
+        .map(|entry| (join(key, &escape::to_text(&entry.location.name)), entry));
+    Ok(shown.collect())
 }

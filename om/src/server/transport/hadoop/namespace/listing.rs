@@ -2,13 +2,11 @@
 //!
 //! The client drops the first entry of each later page unseen, and stops at a page without further entries.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use bytes::Bytes;
 use ozone_common::escape;
 use ozone_hadoop::om::{ListStatusLightResponse, ListStatusRequest, ListStatusResponse};
 use ozone_model::hadoop::{join, split};
-use ozone_proto::om::{KeyArgs, Status};
+use ozone_proto::om::Status;
 
 use super::entry::Entry;
 use super::{keys, status};
@@ -18,10 +16,6 @@ use crate::server::transport::hadoop::errors::unsupported;
 
 /// Maximum length of a name in bytes.
 const MAX_NAME: usize = 255;
-/// The hidden entries that one call passes over. The client cannot continue from one of them.
-pub(super) const MAX_HIDDEN: usize = 20_000;
-/// The least number of entries in a further read of a call.
-pub(super) const SEARCH_PAGE: u32 = 256;
 
 pub(super) async fn located(
     call: &Call<'_>,
@@ -76,10 +70,9 @@ async fn page(call: &Call<'_>, request: &ListStatusRequest) -> Result<Vec<(Strin
         Vec::new(),
         predecessor(&escape::from_text(start_name.as_bytes())),
     );
-    let (mut wanted, mut hidden) = (limit, 0);
     loop {
         let (entries, more) = listed
-            .children(call, after, wanted)
+            .children(call, after, limit)
             .await
             .map_err(as_missing)?;
         after = entries
@@ -87,49 +80,18 @@ async fn page(call: &Call<'_>, request: &ListStatusRequest) -> Result<Vec<(Strin
             .map(|last| last.location.name.clone())
             .unwrap_or_default();
         for entry in entries {
-            if entry.has_hadoop_kind() {
-                let name = escape::to_hadoop(&entry.location.name);
-                page.push((join(key, &name), entry));
-            } else {
-                hidden += 1;
-            }
+            let name = escape::to_hadoop(&entry.location.name);
+            page.push((join(key, &name), entry));
         }
         if !more || page.last().is_some_and(|(last, _)| last != start) {
             break;
         }
-        if hidden > MAX_HIDDEN {
-            let message = format!(
-                "/{key} has over {MAX_HIDDEN} symbolic links and special files in a row: use HttpFS or a mount"
-            );
-            return Err(OmError::refused(Status::NotSupportedOperation, message));
-        }
-        wanted = limit.max(SEARCH_PAGE);
-    }
-    if hidden > 0 {
-        warn_of_hidden_entries(call, &request.key_args);
     }
     page.truncate(limit as usize);
     if !start.is_empty() && page.first().is_some_and(|(first, _)| first != start) {
         page.insert(0, (start.to_owned(), Entry::default()));
     }
     Ok(page)
-}
-
-/// Logs at most one line in a minute.
-fn warn_of_hidden_entries(call: &Call<'_>, directory: &KeyArgs) {
-    static LAST_MINUTE: AtomicU64 = AtomicU64::new(u64::MAX);
-    let minute = call.replica().now().as_secs() / 60;
-    if LAST_MINUTE.swap(minute, Ordering::Relaxed) != minute {
-        let path = format!(
-            "/{}/{}/{}",
-            directory.volume_name, directory.bucket_name, directory.key_name
-        );
-        tracing::warn!(
-            ?path,
-            user = call.user(),
-            "a listing omits symbolic links or special files, which Hadoop's client cannot describe: use HttpFS or a mount"
-        );
-    }
 }
 
 /// The directory was deleted after its lookup.

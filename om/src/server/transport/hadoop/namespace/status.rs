@@ -13,6 +13,7 @@ use super::entry::Entry;
 use crate::error::{Result, refuse};
 use crate::server::transport::hadoop::call::Call;
 use crate::server::transport::hadoop::reads;
+use crate::state::reads::key_info;
 
 /// The size by which Hadoop splits a file among tasks.
 const BLOCK_SIZE: u64 = 256 << 20;
@@ -54,7 +55,7 @@ pub(super) fn light(bucket: &KeyArgs, key: String, entry: Entry) -> OzoneFileSta
         is_directory: Some(is_directory),
         basic_key_info: Some(BasicKeyInfo {
             key_name: Some(key),
-            data_size: Some(row.size),
+            data_size: Some(key_info::listed_size(&row)),
             creation_time: Some(row.birth_ms()),
             modification_time: Some(row.mtime_ns / NS_PER_MS),
             r#type: Some(redundancy.kind().into()),

@@ -28,7 +28,8 @@ use super::call::{Call, reply_of};
 use crate::error::{OmError, Result};
 use crate::replica::Replica;
 use crate::replica::virtual_blocks::{block_id, containers, page_of};
-use crate::state::namespace::{self, key_path};
+use crate::state::namespace;
+use crate::state::reads::key_info;
 use crate::state::snapshots;
 
 /// Bounds the checksums of one block, which travel in one message.
@@ -77,9 +78,17 @@ async fn open_key(call: &Call<'_>, args: KeyArgs) -> Result<KeyInfo> {
         .unwrap_or_default();
     let locations = match found.map {
         Some(map) if !is_head => locate(call, &row, map, is_refresh).await?,
-        None if !namespace::is_dir(&row) => return Err(key_path::not_found(&key.key_name)),
+        // A job may be set to skip missing files, so this is not `FileNotFoundException`.
+        None if namespace::is_special(&row) && !is_head => {
+            let message = format!(
+                "{} is a symbolic link or a special file, which Hadoop's client cannot read: exclude it, or use a mount",
+                key.key_name
+            );
+            return Err(OmError::refused(Status::NotSupportedOperation, message));
+        }
         _ => Vec::new(),
     };
+    (key.is_file, key.data_size) = (Some(!namespace::is_dir(&row)), key_info::listed_size(&row));
     set_locations(&mut key, locations);
     hide_scheme(&mut key);
     Ok(key)
