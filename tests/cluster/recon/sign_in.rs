@@ -1,6 +1,7 @@
 //! The rights of visitors of the console.
 
 use std::fs;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 
 use base64::Engine;
@@ -205,6 +206,7 @@ fn with_security_a_guest_sees_nothing_and_a_user_only_what_its_rights_allow() {
     root.until("browse/sizes?path=/", |it| it["size"].as_u64() > Some(1000));
     assert!(user.get("browse/sizes?path=/")["size"].as_u64() < Some(1000));
     assert_eq!(names(&user.get("people")["users"]), [USER]);
+    assert!(!user.get("people/buckets").to_string().contains("/vol/"));
     for action in [
         json!({ "action": "delete", "path": "/vol/bucket/closed/file" }),
         json!({ "action": "setQuota", "path": "/vol/bucket", "names": 100 }),
@@ -378,4 +380,55 @@ fn a_key_from_the_console_is_listed_for_its_creator_and_for_the_creator_of_its_c
     };
     assert_eq!(creators("ann"), ["ann", "di"]);
     assert_eq!(creators("bo"), ["bo"]);
+}
+
+#[test]
+fn the_sizes_of_a_user_leave_out_private_directories_at_any_depth() {
+    let cluster = with_recon(1, &["ozone.security.enabled=true"]);
+    let (guest, tree) = (Api::of(&cluster), cluster.bucket("vol", "tree"));
+    cluster.sh("bucket create --layout OBJECT_STORE vol/flat");
+    cluster.sh(&format!("bucket addacl -a user:{USER}:rl vol/flat"));
+    for bucket in [tree.clone(), tree.with_file_name("flat")] {
+        for (directory, mode, size) in [
+            (&b"a"[..], 0o755, 1),
+            (b"a/b", 0o755, 10),
+            (b"a/b/private", 0o700, 1000),
+            (b"a/b/private/open", 0o755, 1000),
+            (b"a/b/\xff", 0o700, 1000),
+        ] {
+            if bucket != tree && !directory.is_ascii() {
+                continue;
+            }
+            let path = bucket.join(std::ffi::OsStr::from_bytes(directory));
+            fs::create_dir(&path).unwrap();
+            write_durably(&path.join("file"), &vec![0; size]).unwrap();
+            fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
+            fs::File::open(&path).unwrap().sync_all().unwrap();
+        }
+    }
+    let [root, user] = ["root", USER].map(|name| sign_in(&guest, &cluster.create_key(name)));
+    root.until("browse/sizes?path=/vol", |it| it["size"] == 5022);
+    for (path, size, largest) in [
+        ("/", 22, 22),
+        ("/vol", 22, 11),
+        ("/vol/tree", 11, 11),
+        ("/vol/flat", 11, 11),
+        ("/vol/tree/a", 11, 10),
+        ("/vol/flat/a", 11, 10),
+        ("/vol/tree/a/b", 10, 10),
+    ] {
+        let sizes = user.get(&format!("browse/sizes?path={path}"));
+        let found = [
+            &sizes["size"],
+            &sizes["tiles"][0]["size"],
+            &sizes["complete"],
+        ];
+        assert_eq!(
+            found,
+            [&json!(size), &json!(largest), &json!(true)],
+            "{path}"
+        );
+        assert!(!sizes.to_string().contains("private"), "{sizes}");
+    }
+    assert_eq!(user.get("browse/sizes?path=/vol/tree")["files"], 2);
 }

@@ -1,27 +1,23 @@
-//! Listings, sizes and snapshot diffs for the console. The OM answers as it would to the visitor.
+//! Listings and snapshot diffs for the console. The OM answers as it would to the visitor.
 
 use std::time::Duration;
 
-use futures::StreamExt;
 use ozone_client::objects::{BucketName, DiffPage, KeyName, ListRequest, Page, SnapshotPair};
 use ozone_client::ofs::SNAPSHOTS;
 use ozone_client::{ClientError, Objects};
 use ozone_proto::identity::ExplainAccessRequest;
 use ozone_proto::identity::explain_access_response::Verdict;
-use ozone_proto::namespace::{KeyRef, Usage};
+use ozone_proto::namespace::KeyRef;
 use ozone_proto::om::snapshot_diff_response::JobStatusProto;
 use ozone_proto::om::{BucketInfo, BucketLayoutProto, Status, VolumeInfo};
 use ozone_proto::settings::Versioning;
 
-use super::replies::browse::{Change, Diff, Entry, Listing, Sizes, Snapshot, Tile};
+use super::replies::browse::{Change, Diff, Entry, Listing, Snapshot};
 use super::{ApiError, Call, PAGE, Result, key_name};
-use crate::namespace_copy::Child;
 
 pub(super) const LISTED: u32 = 200;
 /// Bounds the search for a bucket that the visitor can use.
 const MAX_CLOSED_PAGES: usize = 20;
-const TILES: usize = 60;
-const CONCURRENT_CHECKS: usize = 16;
 const DIFF_POLL: Duration = Duration::from_millis(50);
 const DIFF_POLLS: usize = 100;
 
@@ -52,16 +48,15 @@ fn container(name: &str, owner: &str, modified: u64) -> Entry {
     }
 }
 
-/// Returns for each of `entries` in `parent` the `actions` that the OM would refuse. If it cannot tell, as during an
-/// upgrade, the list is empty.
-async fn denied(
+/// Returns the OM's verdict on each of the `actions` for each of the `entries` in `parent`.
+async fn verdicts(
     objects: &Objects,
     parent: KeyName<'_>,
     entries: Vec<String>,
     actions: &[&str],
-) -> Vec<Vec<String>> {
+) -> Result<Vec<Verdict>> {
     if entries.is_empty() {
-        return Vec::new();
+        return Ok(Vec::new());
     }
     let request = ExplainAccessRequest {
         user: objects.user().to_owned(),
@@ -74,20 +69,40 @@ async fn denied(
         entries,
         ..Default::default()
     };
-    let reply = objects
-        .accounts()
-        .explain_access(request)
-        .await
-        .unwrap_or_default();
+    Ok(objects.accounts().explain_access(request).await?.verdicts)
+}
+
+/// Returns for each of up to [`PAGE`] buckets or directories in `parent` whether the visitor may list it.
+pub(super) async fn may_list(
+    objects: &Objects,
+    parent: KeyName<'_>,
+    entries: Vec<String>,
+) -> Result<Vec<bool>> {
+    let verdicts = verdicts(objects, parent, entries, &["ListBucket"]).await?;
+    Ok(verdicts.iter().map(|it| it.allowed).collect())
+}
+
+/// Returns for each of `entries` in `parent` the `actions` that the OM would refuse. If it cannot tell, as during an
+/// upgrade, the list is empty.
+async fn denied(
+    objects: &Objects,
+    parent: KeyName<'_>,
+    entries: Vec<String>,
+    actions: &[&str],
+) -> Vec<Vec<String>> {
+    let all = verdicts(objects, parent, entries, actions).await;
     let refused = |verdicts: &[Verdict]| {
         let refused = verdicts.iter().filter(|it| !it.allowed);
         refused.map(|it| it.action.clone()).collect()
     };
-    reply.verdicts.chunks(actions.len()).map(refused).collect()
+    all.unwrap_or_default()
+        .chunks(actions.len())
+        .map(refused)
+        .collect()
 }
 
 /// Leaves out the buckets of a volume that are neither shared with the visitor nor open to it.
-pub(super) async fn usable(objects: &Objects, mut buckets: Vec<BucketInfo>) -> Vec<BucketInfo> {
+async fn usable(objects: &Objects, mut buckets: Vec<BucketInfo>) -> Vec<BucketInfo> {
     let foreign = Vec::from_iter(buckets.iter().filter(|it| it.is_foreign()));
     let volume = key_name(foreign.first().map_or("", |it| &it.volume_name));
     let names = foreign.iter().map(|it| it.bucket_name.clone()).collect();
@@ -273,117 +288,6 @@ async fn in_bucket(
 
 pub(super) fn is_denial(error: &ClientError) -> bool {
     error.om_status() == Some(Status::PermissionDenied)
-}
-
-/// Fails unless the visitor may know the size of all that lies below a volume, a bucket or a directory.
-async fn check_may_list(objects: &Objects, path: &str) -> std::result::Result<(), ClientError> {
-    let KeyName {
-        volume,
-        bucket,
-        key,
-    } = key_name(path);
-    if bucket.is_empty() {
-        return objects
-            .list_buckets(
-                volume,
-                &Page {
-                    limit: 1,
-                    ..Page::default()
-                },
-            )
-            .await
-            .map(drop);
-    }
-    let request = ListRequest {
-        prefix: directory_prefix(key),
-        delimiter: "/".to_owned(),
-        after: String::new(),
-        limit: 1,
-    };
-    objects
-        .list_objects(volume, bucket, &request)
-        .await
-        .map(drop)
-}
-
-/// Returns the totals of `path`, its largest entries, and whether Recon has compared all entries for that.
-async fn largest(call: &Call, path: &str) -> Result<(Usage, Vec<Child>, bool)> {
-    let path = path.to_owned();
-    let found = call.read(move |view| {
-        view.resolve(&path)?
-            .map(|node| Ok((view.usage(&node)?, view.children(&node, true)?)))
-            .transpose()
-    });
-    let (usage, (mut tiles, is_complete)) = found.await?.unwrap_or_default();
-    tiles.truncate(TILES);
-    Ok((usage, tiles, is_complete))
-}
-
-/// Like [`largest`], without the entries that the user of `objects` may not list, also in the totals.
-async fn largest_visible(
-    call: &Call,
-    objects: &Objects,
-    path: &str,
-) -> Result<(Usage, Vec<Child>, bool)> {
-    let (mut usage, tiles, is_complete) = largest(call, path).await?;
-    let parent = path.trim_end_matches('/');
-    let check = |tile: Child| {
-        let (objects, below) = (objects.clone(), format!("{parent}/{}", tile.name));
-        async move {
-            let is_visible = tile.is_key || check_may_list(&objects, &below).await.is_ok();
-            (tile, is_visible)
-        }
-    };
-    let checks = futures::stream::iter(tiles).map(check);
-    let checked: Vec<_> = checks.buffered(CONCURRENT_CHECKS).collect().await;
-    let mut tiles = Vec::new();
-    for (tile, is_visible) in checked {
-        match is_visible {
-            true => tiles.push(tile),
-            false => usage = usage - tile.usage,
-        }
-    }
-    if key_name(path).bucket.is_empty() {
-        usage = tiles.iter().map(|tile| tile.usage).sum();
-    }
-    Ok((usage, tiles, is_complete))
-}
-
-/// The largest entries of a directory, for its treemap. `size` includes the smaller ones, if the visitor may know that.
-pub(super) async fn sizes(call: Call) -> Result<Sizes> {
-    let path = call.text("path");
-    let (usage, tiles, is_complete) = if call.visitor.reads_all() {
-        largest(&call, path).await?
-    } else {
-        let client = call.client().await?;
-        let (objects, name) = (client.objects(), key_name(path));
-        if !name.bucket.is_empty() {
-            check_may_list(objects, path).await?;
-        }
-        let (mut usage, mut tiles, is_complete) = largest_visible(&call, objects, path).await?;
-        if name.volume.is_empty() {
-            // A volume that anyone may list, such as that of S3, holds the private buckets of many users.
-            for volume in &mut tiles {
-                let below = format!("/{}", volume.name);
-                volume.usage = largest_visible(&call, objects, &below).await?.0;
-            }
-            usage = tiles.iter().map(|tile| tile.usage).sum();
-        }
-        (usage, tiles, is_complete)
-    };
-    let tile = |tile: &Child| Tile {
-        name: tile.name.clone(),
-        is_directory: !tile.is_key,
-        size: tile.usage.size,
-    };
-    let tiles: Vec<_> = tiles.iter().map(tile).collect();
-    Ok(Sizes {
-        size: usage.size,
-        with_copies: usage.space,
-        files: usage.names - usage.directories,
-        tiles,
-        complete: is_complete,
-    })
 }
 
 /// The first page of the changes between the snapshots `from` and `to` of the bucket of `path`.

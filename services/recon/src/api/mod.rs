@@ -21,6 +21,7 @@ mod restore;
 mod routes;
 mod settings;
 mod share;
+mod sizes;
 mod undelete;
 mod users;
 mod versions;

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use ozone_client::Objects;
 use ozone_client::objects::Page;
 use ozone_common::caller::{Caller, group_name, groups_of, user_id};
 use ozone_proto::identity::ExplainAccessRequest;
 use ozone_proto::namespace::{KeyRef, Quota, Usage};
 use ozone_proto::om::BucketInfo;
 
-use super::browse::{directory_prefix, is_denial, usable};
+use super::browse::{directory_prefix, is_denial, may_list};
 use super::replies::people::{AccessKey, Grantee, Grantees, Limits, Owner, People, Policy, User};
 use super::{Call, PAGE, Result, accounting, key_name};
 
@@ -95,7 +96,26 @@ pub(super) async fn keys(call: Call) -> Result<Vec<AccessKey>> {
         .collect())
 }
 
-/// The volumes and buckets that the visitor may list, with their quotas.
+/// Keeps the buckets whose usage an ordinary user may know. It includes the private directories of others, so she sees
+/// it only as the owner, or if she may list the bucket and must stay within its quota.
+async fn accountable(
+    objects: &Objects,
+    volume: &str,
+    mut buckets: Vec<BucketInfo>,
+) -> Result<Vec<BucketInfo>> {
+    buckets.retain(|it| {
+        let quota = Quota::from_signed(it.quota_in_bytes(), it.quota_in_namespace());
+        it.source_bucket.is_none() && (it.owner() == objects.user() || quota != Quota::default())
+    });
+    let names = buckets.iter().map(|it| it.bucket_name.clone()).collect();
+    let mut verdicts = may_list(objects, key_name(volume), names)
+        .await?
+        .into_iter();
+    buckets.retain(|_| verdicts.next().unwrap_or(false));
+    Ok(buckets)
+}
+
+/// The volumes that the visitor may list, and the buckets whose usage it may know, with their quotas.
 pub(super) async fn buckets(call: Call) -> Result<Vec<Limits>> {
     let (client, page) = (call.client().await?, |limit| Page {
         limit,
@@ -124,7 +144,8 @@ pub(super) async fn buckets(call: Call) -> Result<Vec<Limits>> {
             .await
         {
             Err(error) if is_denial(&error) || error.is_not_found() => continue,
-            listed => usable(client.objects(), listed?).await,
+            listed if call.visitor.reads_all() => listed?,
+            listed => accountable(client.objects(), &volume.volume, listed?).await?,
         };
         let used = (
             buckets

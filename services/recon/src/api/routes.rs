@@ -11,7 +11,8 @@ use super::replies::actions::Outcome;
 use super::replies::files::Uploaded;
 use super::{
     Call, Json, Result, accounting, actions, browse, bucket, cluster, containers, files, hosts,
-    keys, live, namespace, people, protection, restore, settings, share, undelete, users, versions,
+    keys, live, namespace, people, protection, restore, settings, share, sizes, undelete, users,
+    versions,
 };
 use crate::Action;
 use crate::web::App;
@@ -221,7 +222,7 @@ fn of_users() -> Vec<Route> {
                 "Only changes from this time on, in ms since the epoch",
             )
             .with::<i64>("limit", LIMIT),
-        for_users("/browse/sizes", browse::sizes)
+        for_users("/browse/sizes", sizes::sizes)
             .about("The largest entries of a path")
             .with::<String>("path", PATH),
         for_users("/browse/deleted", undelete::list)

@@ -4,6 +4,7 @@
 //! table in [`OBSERVED`], or one of the constants here.
 
 mod distribution;
+mod folders;
 #[cfg(test)]
 mod tests;
 mod totals;
@@ -22,6 +23,7 @@ use ozone_proto::namespace::Usage;
 use prost::Message;
 use prost::bytes::Bytes;
 
+pub(crate) use self::folders::Folder;
 pub(crate) use self::totals::Total;
 pub(crate) use self::tree::{Child, Node};
 

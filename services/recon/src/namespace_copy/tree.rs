@@ -11,7 +11,7 @@ use ozone_proto::namespace::{
 use super::{ROWS, Result, Total, View, file_key};
 
 /// The subdirectories, and likewise the files, that one listing reads at most.
-const MAX_CHILDREN: usize = 10_000;
+pub(super) const MAX_CHILDREN: usize = 10_000;
 const MAX_DEPTH: usize = 1024;
 
 /// The object of a path.
@@ -31,6 +31,8 @@ pub(crate) enum Node {
 pub(crate) struct Child {
     pub(crate) name: String,
     pub(crate) is_key: bool,
+    /// The exact name and the id of a directory in a filesystem bucket.
+    pub(crate) directory: Option<(Vec<u8>, ObjectId)>,
     pub(crate) usage: Usage,
 }
 
@@ -56,6 +58,7 @@ fn collect(children: &mut Vec<Child>, (name, is_key): (&[u8], bool), usage: Usag
     children.push(Child {
         name: text(name),
         is_key,
+        directory: None,
         usage,
     });
     Ok(children.len() < MAX_CHILDREN)
@@ -192,6 +195,7 @@ impl View<'_> {
         let container = |name: &str, usage| Child {
             name: name.to_owned(),
             is_key: false,
+            directory: None,
             usage,
         };
         let (mut children, is_complete) = match node {
@@ -231,7 +235,7 @@ impl View<'_> {
         Ok((children, is_complete))
     }
 
-    fn in_directory(
+    pub(super) fn in_directory(
         &self,
         bucket: &BucketRow,
         id: ObjectId,
@@ -241,7 +245,13 @@ impl View<'_> {
         let (mut directories, mut files) = (Vec::new(), Vec::new());
         let mut is_complete = tables::DIRECTORY.visit(self, directory.children(), |key, row| {
             let usage = self.location(bucket, row.id())?.usage.unwrap_or_default();
-            collect(&mut directories, (key.name(), false), usage)
+            directories.push(Child {
+                name: text(key.name()),
+                is_key: false,
+                directory: Some((key.name().to_vec(), row.id())),
+                usage,
+            });
+            Ok(directories.len() < MAX_CHILDREN)
         })?;
         if with_files {
             is_complete &= tables::FILE.visit(self, directory.children(), |key, row| {
@@ -256,7 +266,7 @@ impl View<'_> {
         Ok((directories, is_complete))
     }
 
-    fn below_prefix(
+    pub(super) fn below_prefix(
         &self,
         bucket: &BucketRow,
         prefix: &[u8],

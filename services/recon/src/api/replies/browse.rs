@@ -87,12 +87,12 @@ pub(crate) struct Tile {
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Sizes {
-    /// Includes the other entries, if the visitor may know that.
+    /// Includes the entries without a tile, but no directory that the visitor may not list.
     pub(crate) size: i64,
     pub(crate) with_copies: i64,
     pub(crate) files: i64,
     pub(crate) tiles: Vec<Tile>,
-    /// False if the directory has more entries than one request reads.
+    /// False if the tree has more entries than one request reads. Tiles and sums may then lack some.
     pub(crate) complete: bool,
 }
 
