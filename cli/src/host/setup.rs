@@ -138,7 +138,14 @@ fn found(host: &Host, restore: &RestoreArgs) -> Result<()> {
         apply_restored_settings(host)?;
     }
     // The first host has the authority, so it needs no token.
-    let issue = ["admin", "cert", "join", "--as=om,datanode", "--valid", "1h"];
+    let issue = [
+        "admin",
+        "cert",
+        "join",
+        "--as=om,datanode",
+        "--host=*",
+        "--valid=1h",
+    ];
     capture(
         host.ozone()?
             .args(issue)

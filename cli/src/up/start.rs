@@ -18,6 +18,7 @@ use ozone_om::OmServer;
 use ozone_om::store::storage_dirs::StorageDirs;
 use ozone_recon::ReconServer;
 use ozone_scm::{CertificateFor, ScmOptions, ScmServer};
+use ozone_security::hosts::ANY_HOST;
 use ozone_security::https::web_net;
 use ozone_security::settings::{CLIENT_FILE, JOIN_FILE, tls_enabled};
 
@@ -266,7 +267,11 @@ async fn with_certificates(dir: &Path, config: &Config, scms_join: bool) -> Resu
     let servers = ["OM", "DATANODE"]
         .into_iter()
         .chain(scms_join.then_some("SCM"));
-    let servers = CertificateFor::Servers(servers.map(str::to_owned).collect());
+    // The file stays beside the key of the CA, so a limit on its names would protect nothing.
+    let servers = CertificateFor::Servers {
+        kinds: servers.map(str::to_owned).collect(),
+        hosts: vec![ANY_HOST.to_owned()],
+    };
     let (client, join) = (dir.join("client.pem"), dir.join("join.pem"));
     ozone_scm::renew_or_issue(&options, CertificateFor::User(user), &client).await?;
     ozone_scm::issue(&options, servers, Some(JOIN_LIFETIME), &join).await?;

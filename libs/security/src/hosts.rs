@@ -1,7 +1,7 @@
 //! The host names and addresses in a server's certificate.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs, UdpSocket};
 
 use rcgen::SanType;
 use rustls::pki_types::CertificateDer;
@@ -10,6 +10,7 @@ use x509_parser::extensions::GeneralName;
 use crate::ca::parse_request;
 use crate::chain::parse;
 use crate::credentials::CredentialError;
+use crate::settings::local_hostname;
 
 /// Maximum number of hosts that one request adds. Each costs SCM a DNS query.
 const MAX_NEW_HOSTS: usize = 16;
@@ -82,6 +83,28 @@ pub fn find_unproven_host(hosts: Vec<String>, own: &[IpAddr]) -> Option<String> 
         .take(MAX_NEW_HOSTS)
         .find(|host| host.contains('*') || !addresses_of(host).into_iter().any(is_own));
     unproven.or_else(|| hosts.next())
+}
+
+/// In the hosts of a join bundle, allows every name.
+pub const ANY_HOST: &str = "*";
+
+/// Returns one of `hosts` that the join `bundle` does not list, and that a server at `source` cannot prove to have.
+/// Blocking (DNS).
+pub fn find_unlisted_host(
+    mut hosts: Vec<String>,
+    bundle: &CertificateDer<'_>,
+    source: IpAddr,
+) -> Result<Option<String>, CredentialError> {
+    let (listed, mut own) = (certified_hosts(bundle)?, vec![source]);
+    hosts.retain(|it| !listed.contains(it) && !listed.contains(ANY_HOST));
+    // A server on this very host may connect from another of its addresses than the one that its name resolves to.
+    if UdpSocket::bind((source.to_canonical(), 0)).is_ok() {
+        let name = local_hostname();
+        own.extend(addresses_of(&name));
+        own.push(Ipv4Addr::LOCALHOST.into());
+        hosts.retain(|it| *it != name);
+    }
+    Ok(find_unproven_host(hosts, &own))
 }
 
 #[cfg(test)]

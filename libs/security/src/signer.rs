@@ -18,6 +18,7 @@ use crate::ca::{IssuedChain, KeyRequest};
 use crate::credentials::{CredentialError, Credentials, from_pem};
 use crate::hosts::certified_hosts;
 use crate::identity::{Role, Subject};
+use crate::settings::local_hostname;
 
 /// A connection to SCM's security service.
 pub type SecurityClient = ScmSecurityServiceClient<Channel>;
@@ -56,7 +57,7 @@ pub struct CertificateSpec {
     pub role: Role,
     /// The owner's id.
     pub id: String,
-    /// The owner's host names and addresses. The first goes into the subject.
+    /// The owner's host names and addresses. The first, or else the name of this host, goes into the subject.
     pub hosts: Vec<String>,
     /// Upper bound on the lifetime. `None` selects SCM's default.
     pub valid: Option<Duration>,
@@ -155,7 +156,7 @@ impl Signer {
     where
         F: Future<Output = Result<Response<SignCertificateResponse>, Status>>,
     {
-        let host = wanted.hosts.first().cloned().unwrap_or_default();
+        let host = wanted.hosts.first().cloned().unwrap_or_else(local_hostname);
         let subject = Subject {
             role: wanted.role,
             host: host.clone(),

@@ -211,7 +211,7 @@ impl JoinTokens {
         names.retain(|it| !own.hosts.contains(it) && request.node_type != Role::ScmSub.node_type());
         if let Some(name) = names.first() {
             return Err(ScmError::Refused(format!(
-                "this host has not joined as {name}: configure the server with the host's address, or use a file from `ozone admin cert join`"
+                "this host has not joined as {name}: configure the server with the host's address, or use a file from `ozone admin cert join --host {name}`"
             )));
         }
         let origin = own.origin.clone();

@@ -38,8 +38,13 @@ const RENEWAL_TIMEOUT: Duration = Duration::from_secs(10);
 pub enum CertificateFor {
     /// A user of the cluster.
     User(String),
-    /// Servers that will join the cluster, by node type: `OM`, `DATANODE`, `SCM`.
-    Servers(Vec<String>),
+    /// Servers that will join the cluster, and the hosts that they may claim without a proof.
+    Servers {
+        /// Node types: `OM`, `DATANODE`, `SCM`.
+        kinds: Vec<String>,
+        /// Names and addresses, or `*` for all.
+        hosts: Vec<String>,
+    },
     /// A mount for all users of a host.
     Mount(MountLimits),
     /// A gateway that serves HTTPS under these names, or else under that of this host.
@@ -53,12 +58,12 @@ impl CertificateFor {
         let everything = Subtree::default().to_string();
         let (role, id, mut hosts) = match self {
             Self::User(user) => (Role::Client, user, Vec::new()),
-            Self::Servers(kinds) => (Role::Join, kinds.join(","), Vec::new()),
+            Self::Servers { kinds, hosts } => (Role::Join, kinds.join(","), hosts),
             Self::Mount(limits) => (Role::Mount, limits.to_string(), Vec::new()),
             Self::Gateway(hosts) => (Role::Gateway, everything, hosts),
             Self::Recon(hosts) => (Role::Recon, everything, hosts),
         };
-        if hosts.is_empty() {
+        if hosts.is_empty() && role != Role::Join {
             hosts.push(local_hostname());
         }
         CertificateSpec {

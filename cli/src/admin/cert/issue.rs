@@ -46,6 +46,10 @@ pub(in crate::admin) enum Command {
         /// Server roles that may enroll, separated by commas.
         #[arg(long = "as", value_delimiter = ',', default_values_t = [ServerRole::Datanode])]
         kinds: Vec<ServerRole>,
+        /// Host names and addresses, separated by commas, that a server may claim although they do not resolve to the
+        /// address from which it reaches SCM, as behind NAT. `*` allows all.
+        #[arg(long = "host", value_delimiter = ',')]
+        hosts: Vec<String>,
         /// Validity period, such as 12h.
         #[arg(long, value_parser = parse_duration_with_unit, default_value = "1d")]
         valid: Duration,
@@ -97,9 +101,21 @@ pub(super) async fn run(cert: Command, config: Config) -> Result<()> {
         ),
         Command::Gateway(it) => (CertificateFor::Gateway(it.hosts), it.valid, it.file),
         Command::Recon(it) => (CertificateFor::Recon(it.hosts), it.valid, it.file),
-        Command::Join { file, kinds, valid } => {
+        Command::Join {
+            file,
+            kinds,
+            hosts,
+            valid,
+        } => {
             let kinds = kinds.iter().map(|kind| kind.to_string().to_uppercase());
-            (CertificateFor::Servers(kinds.collect()), Some(valid), file)
+            (
+                CertificateFor::Servers {
+                    kinds: kinds.collect(),
+                    hosts,
+                },
+                Some(valid),
+                file,
+            )
         }
     };
     ozone_scm::issue(&ScmOptions::new(config), subject, valid, &file).await?;

@@ -19,7 +19,9 @@ use ozone_proto::scm::{
 };
 use ozone_rpc::channel::Channels;
 use ozone_rpc::server::PeerInfo;
-use ozone_security::hosts::{find_unproven_host, new_hosts};
+use ozone_security::hosts::{
+    canonical, find_unlisted_host, find_unproven_host, new_hosts, requested_hosts,
+};
 use ozone_security::identity::{Role, Subject};
 use ozone_security::settings::JOIN_FILE;
 use ozone_security::tls::Transport;
@@ -202,6 +204,12 @@ impl SecurityService {
         {
             self.tokens.enrol_by_token(wanted, bundle, source).await
         } else {
+            if requester
+                .as_ref()
+                .is_some_and(|it| it.subject.role == Role::Join)
+            {
+                check_joining_hosts(request).await?;
+            }
             let origin = certificates::origin(request);
             self.issuer
                 .sign_certificate(wanted, requester.as_ref(), origin)
@@ -254,6 +262,37 @@ impl SecurityService {
     }
 }
 
+/// Keeps the holder of a join file from getting a certificate for another host. Clients of HTTPS and Hadoop check only that name.
+async fn check_joining_hosts(request: &Request<SignCertificateRequest>) -> Result<(), Status> {
+    let wanted = request.get_ref();
+    let peer = request.extensions().get::<PeerInfo>();
+    let bundle =
+        peer.and_then(|it| Some((it.certificates.as_ref()?.first()?.clone(), it.address.ip())));
+    // A sub-CA certifies any name itself.
+    let Some((bundle, source)) = bundle.filter(|_| wanted.node_type != Role::ScmSub.node_type())
+    else {
+        return Ok(());
+    };
+    let csr = request_der(&wanted.csr_pem).map_err(|error| error.grpc())?;
+    let host = canonical(&wanted.host);
+    let found = ozone_kv::blocking(move || {
+        let mut hosts = requested_hosts(&csr)?;
+        if !hosts.contains(&host) {
+            hosts.push(host);
+        }
+        find_unlisted_host(hosts, &bundle, source)
+    })
+    .await;
+    match found.map_err(|error| Status::unavailable(error.to_string()))? {
+        Ok(None) => Ok(()),
+        Ok(Some(host)) => Err(Status::permission_denied(format!(
+            "at SCM, the host {host} does not resolve to {source}, from which this server connects: correct the name, \
+             or set {JOIN_FILE} to a file from `ozone admin cert join --host {host}`"
+        ))),
+        Err(error) => Err(Status::invalid_argument(error.to_string())),
+    }
+}
+
 /// Keeps an OM or a datanode from renewing its certificate for the host of another server.
 async fn check_hosts(request: &Request<SignCertificateRequest>) -> Result<(), Status> {
     let server = request.extensions().get::<PeerInfo>().and_then(|peer| {
@@ -273,7 +312,7 @@ async fn check_hosts(request: &Request<SignCertificateRequest>) -> Result<(), St
         Ok(None) => Ok(()),
         Ok(Some(host)) => Err(Status::permission_denied(format!(
             "the request for the new host {host} comes from another address, {source}: correct the name, \
-             or set {JOIN_FILE} to a file from `ozone admin cert join`"
+             or set {JOIN_FILE} to a file from `ozone admin cert join --host {host}`"
         ))),
         Err(error) => Err(Status::invalid_argument(error.to_string())),
     }
