@@ -536,7 +536,11 @@ fn start_workers(
     let interval = options
         .config
         .get_duration("ozone.om.snapshot.defrag.interval");
-    let defrag = DefragmentSnapshots::new(replica.state.clone(), interval.map_err(start)?);
+    let defrag = DefragmentSnapshots::new(
+        replica.state.clone(),
+        interval.map_err(start)?,
+        options.clock.clone(),
+    );
     let workers = Workers::new(options.clock.clone());
     workers.spawn(defrag);
     workers.spawn(metrics.clone());

@@ -1,14 +1,18 @@
 //! The secrets of GDPR buckets in the OM's tables.
 
-use ozone_om::state::namespace;
+use std::path::Path;
+
+use ozone_om::state::{gdpr, namespace};
+use ozone_om::store::checkpoints::Defragmenter;
 use ozone_om::tables;
 use ozone_proto::bucket::gdpr_flag;
 use ozone_proto::encryption::Suite;
 use ozone_proto::namespace::extent::Source;
 use ozone_proto::namespace::{DirRef, Extent, InodeKind, OpenHolders, Secret};
 use ozone_proto::om::om_request::Body;
-use ozone_proto::om::{BucketInfo, CreateBucketRequest, Status};
+use ozone_proto::om::{BucketInfo, CreateBucketRequest, DeleteBucketRequest, Status};
 
+use crate::snapshots::ageing::{run_defragmenter, snapshot};
 use crate::support::{Om, extent, id, unlink};
 
 const KEY_BYTES: [u8; 8] = *b"the key!";
@@ -107,4 +111,47 @@ fn the_purge_of_a_file_with_authentication_tags_frees_its_block() {
     om.purge();
     assert!(om.keys(tables::BLOCK_REF).is_empty());
     assert_eq!(om.keys(tables::FREED_BLOCK).len(), 1);
+}
+
+/// Whether a file in or below `path` has the key. Compression leaves its first occurrence in a block as it is.
+fn stores_key(path: &Path) -> bool {
+    match std::fs::read_dir(path) {
+        Ok(entries) => entries.flatten().any(|it| stores_key(&it.path())),
+        Err(_) => std::fs::read(path).is_ok_and(|it| it.windows(8).any(|it| it == KEY_BYTES)),
+    }
+}
+
+#[test]
+fn an_erasure_removes_a_secret_from_the_files_and_from_the_snapshots_of_other_buckets() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut om = Om::open(dir.path());
+    let (_, session) = om.bucket();
+    let is_needed =
+        |om: &Om, now_ms| gdpr::needs_erasure(&*om.state.store().unwrap(), now_ms).unwrap();
+    assert!(!is_needed(&om, 0));
+    let root = create_gdpr_bucket(&mut om);
+    assert!(is_needed(&om, u64::MAX));
+    om.block(session, 1);
+    let file = om.create(root, "file", InodeKind::File);
+    om.commit(&file, session, vec![encrypted(0, 0)]);
+    snapshot(&mut om, 0);
+    let no_holders = OpenHolders {
+        object_id: id(&file),
+        sessions: Vec::new(),
+    };
+    om.call(unlink(root, "file", false, Some(no_holders)));
+    om.purge();
+    let removed = om.call(Body::DeleteBucketRequest(DeleteBucketRequest {
+        volume_name: "vol".into(),
+        bucket_name: "gdpr".into(),
+    }));
+    assert_eq!(removed.status(), Status::Ok);
+    assert!(is_needed(&om, 0) && !is_needed(&om, u64::MAX));
+    run_defragmenter(&om);
+    assert!(stores_key(&dir.path().join("om.db/snapshots")));
+
+    let store = om.state.store().unwrap();
+    let erased = Defragmenter::default().erase(&store.db, &om.state.checkpoints, &mut |_| true);
+    assert!(erased.unwrap());
+    assert!(!stores_key(dir.path()));
 }

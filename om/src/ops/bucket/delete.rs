@@ -18,7 +18,7 @@ use crate::state::namespace::{self, implied, kept_drafts, kept_files};
 use crate::state::snapshots;
 use crate::state::target::Target;
 use crate::state::usage::{unlinked, users};
-use crate::state::{assignment, bucket_settings, journal, webhooks};
+use crate::state::{assignment, bucket_settings, gdpr, journal, webhooks};
 use crate::tables;
 
 /// The most emptied directories that are deleted with their bucket.
@@ -100,6 +100,7 @@ pub fn delete(apply: &mut Apply<'_>, volume_name: &str, name: &str) -> Result<()
 pub(crate) fn remove(apply: &mut Apply<'_>, bucket: &BucketRow) -> Result<()> {
     let (id, volume_name, name) = (bucket.id(), &bucket.volume, &bucket.name);
     assignment::forget(apply, id);
+    gdpr::record_deletion(apply, id);
     webhooks::update_deliveries(apply, bucket, None)?;
     bucket_settings::forget(apply, bucket);
     journal::forget(apply, id)?;

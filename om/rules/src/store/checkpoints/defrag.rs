@@ -136,6 +136,41 @@ impl Defragmenter {
         checkpoints: &Checkpoints,
         pace: &mut dyn FnMut(u64) -> bool,
     ) -> Result<bool> {
+        self.round(db, checkpoints, false, pace)
+    }
+
+    /// Removes the secrets of deleted files from the files of `db`, and from the checkpoints of other buckets' snapshots,
+    /// which link the files of the whole database. Returns false if some may remain.
+    pub fn erase(
+        &mut self,
+        db: &Db,
+        checkpoints: &Checkpoints,
+        pace: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<bool> {
+        let is_erased = db.erase_dead_values(&mut || pace(0)).map_err(fault)?;
+        let whole = || {
+            checkpoints
+                .catalog
+                .lock()
+                .whole()
+                .into_iter()
+                .map(|it| it.0)
+        };
+        let older: HashSet<_> = whole().collect();
+        let has_older = || whole().any(|dir| older.contains(&dir));
+        self.insufficient.clear();
+        while has_older() && self.round(db, checkpoints, true, pace)? {}
+        Ok(is_erased && !has_older())
+    }
+
+    /// `is_forced`: also defragments the checkpoints that pin little space.
+    fn round(
+        &mut self,
+        db: &Db,
+        checkpoints: &Checkpoints,
+        is_forced: bool,
+        pace: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<bool> {
         let whole = checkpoints.catalog.lock().whole();
         // Listed after the checkpoints, so that none of them has a newer live file.
         let live = RealDisk.list(db.path()).map_err(fault)?;
@@ -150,7 +185,7 @@ impl Defragmenter {
             }
         }
         let is_crowded = whole.len() > MAX_WHOLE;
-        if total < MIN_PINNED_BYTES && !is_crowded {
+        if total < MIN_PINNED_BYTES && !is_crowded && !is_forced {
             return Ok(false);
         }
         let mut buckets = BTreeMap::<BucketId, Vec<SnapshotRow>>::new();
@@ -166,6 +201,7 @@ impl Defragmenter {
             let part = |row| parts.get(&checkpoints.home(row)?);
             let pinned = match rows.iter().filter_map(part).sum::<u64>() {
                 1.. if is_crowded => u64::MAX,
+                _ if is_forced && rows.iter().any(|row| part(row).is_some()) => u64::MAX,
                 pinned => pinned,
             };
             if !pace(0) {
