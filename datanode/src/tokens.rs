@@ -11,7 +11,8 @@ use ozone_proto::hdds::datanode::Result as Code;
 use ozone_proto::namespace::Secret;
 use ozone_proto::virtual_block::VirtualBlock;
 use ozone_security::secret_keys::{KeyStore, SecretKey, SecretKeys};
-use ozone_security::token::{AccessMode, BlockTokenSecret, TokenVerifier};
+use ozone_security::tls::Transport;
+use ozone_security::token::{AccessMode, BlockTokenSecret, TokenError, TokenVerifier};
 use ozone_telemetry::metric;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -79,18 +80,21 @@ pub(crate) struct Tokens {
     keys: KeyStore,
     has_keys: watch::Sender<bool>,
     verifier: TokenVerifier,
+    /// Has the list of revocations.
+    transport: Transport,
     clock: Arc<dyn Clock>,
 }
 
 impl Tokens {
     /// Starts without keys, and so rejects all tokens.
-    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+    pub(crate) fn new(clock: Arc<dyn Clock>, transport: Transport) -> Self {
         let keys = KeyStore::default();
         let verifier = TokenVerifier::new(keys.clone());
         Self {
             keys,
             has_keys: watch::Sender::new(false),
             verifier,
+            transport,
             clock,
         }
     }
@@ -180,6 +184,12 @@ impl Tokens {
             .verifier
             .verify_text(token, block, access.mode(), now_ms)
             .and_then(|secret| {
+                if let Some(holder) = &secret.holder
+                    && self.transport.is_revoked(holder)
+                {
+                    let holder = holder.id.clone();
+                    return Err(TokenError::Revoked { holder });
+                }
                 match access {
                     Access::Write(end) => secret.check_length(end),
                     Access::Read => secret.check_range(0, u64::MAX),
@@ -226,7 +236,8 @@ mod tests {
 
     #[test]
     fn a_token_is_not_called_forged_before_its_key_has_arrived() {
-        let [signer, restarted] = [(); 2].map(|()| Tokens::new(Arc::new(ManualClock::new(10))));
+        let [signer, restarted] =
+            [(); 2].map(|()| Tokens::new(Arc::new(ManualClock::new(10)), Transport::plaintext()));
         let key = |id: u8| ozone_proto::scm::SecretKey {
             id: vec![id; 16].into(),
             created_ms: id.into(),

@@ -5,11 +5,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use ozone_proto::namespace::{SetAttrRequest, XAttr};
+use ozone_proto::om::Status;
 
 use super::Ofs;
 use super::error::{OfsError, Result};
 use super::path::OfsPath;
 use super::status::FileStatus;
+use crate::ClientError;
 
 const NAMESPACE: &str = "user.";
 /// Maximum bytes of a name, as on Linux.
@@ -89,8 +91,23 @@ fn checked_name(name: &str) -> Result<Bytes> {
 }
 
 impl FileStatus {
+    /// Returns the names of the attributes, which need no permission to read the file.
+    pub fn xattr_names(&self) -> Vec<String> {
+        let stored = self.row().into_iter().flat_map(|row| &row.xattrs);
+        let names = stored.map(|it| String::from_utf8_lossy(&it.name).into_owned());
+        names.filter(|it| it.starts_with(NAMESPACE)).collect()
+    }
+
     /// Returns the attributes with these names, which must exist, or all for no names.
     pub fn xattrs(&self, names: &[&str]) -> Result<Vec<(String, Bytes)>> {
+        if self.row().is_some_and(|row| row.withholds_xattrs) {
+            return Err(OfsError::Client(ClientError::Om {
+                status: Status::PermissionDenied,
+                message:
+                    "Permission denied: extended attributes need the permission to read the file"
+                        .to_owned(),
+            }));
+        }
         let stored = self
             .row()
             .map(|row| row.xattrs.as_slice())

@@ -1,14 +1,14 @@
 //! The names by which this client has found directories.
 //!
 //! Requests name a directory by its id, which anyone can guess. If a user may not list the parent, the OM therefore serves that
-//! user's reads only together with the directory's name. Only the OM knows when that is so, and asks for it by a refusal.
+//! user's requests only together with the directory's name. Only the OM knows when that is so, and asks for it by a refusal.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ozone_common::cache::Cache;
 use ozone_common::escape;
-use ozone_model::native_acl::{MAX_KNOWN_NAMES, hidden_directory, needs_known_names};
+use ozone_model::native_acl::{MAX_KNOWN_NAMES, hidden_directory};
 use ozone_proto::namespace::{Inode, InodeKind};
 use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
@@ -19,7 +19,7 @@ use super::directories::{directory_of, new_name_in};
 
 const SEEN_BYTES: usize = 4 << 20;
 const NEEDED_BYTES: usize = 1 << 20;
-/// The names that each read carries unasked, so that the work in one such directory meets only one refusal.
+/// The names that each request carries unasked, so that the work in one such directory meets only one refusal.
 const RECENT: usize = 8;
 
 #[derive(Debug)]
@@ -43,11 +43,8 @@ impl Default for KnownNames {
 
 impl KnownNames {
     /// Returns the names for the first attempt of a request.
-    pub(super) fn offer(&self, request: &Request) -> Vec<Bytes> {
-        match needs_known_names(request) {
-            true => self.recent.lock().iter().cloned().collect(),
-            false => Vec::new(),
-        }
+    pub(super) fn offer(&self) -> Vec<Bytes> {
+        self.recent.lock().iter().cloned().collect()
     }
 
     /// If `response` asks for the name of a directory, adds that to `request`. Returns whether another attempt can succeed.
@@ -55,7 +52,11 @@ impl KnownNames {
         let Some(hidden) = hidden_directory(response.message()) else {
             return false;
         };
-        let own = request.body.as_ref().and_then(directory_of);
+        let own = request.body.as_ref().and_then(|body| match body {
+            Request::Concat(it) => Some(it.target.as_ref()?.dir?.parent_id),
+            Request::CopyRange(it) => Some(it.target.as_ref()?.dir?.parent_id),
+            other => directory_of(other),
+        });
         let sent = &mut request.context.get_or_insert_default().known_names;
         let before = sent.len();
         for id in [hidden].into_iter().chain(own) {

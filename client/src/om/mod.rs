@@ -319,7 +319,7 @@ impl OmClient {
         let body = Box::new(body);
         Box::pin(async move {
             let call = self.begin(&body);
-            let request = self.request(&call, body);
+            let mut request = self.request(&call, body);
             let _waiting = Waiting::for_om();
             let received = AtomicU32::new(0);
             let start = self.shared.clock.monotonic();
@@ -330,7 +330,11 @@ impl OmClient {
                     Err(ClientError::NoOm { .. } | ClientError::Timeout { .. })
                 );
                 if !unanswered || received.load(Ordering::Relaxed) == 0 {
-                    return self.conclude(&request, response?);
+                    let response = response?;
+                    if self.shared.names.supply(&mut request, &response) {
+                        continue;
+                    }
+                    return self.conclude(&request, response);
                 }
                 let waited = self.shared.clock.monotonic().saturating_sub(start);
                 if let Err(error) = response
@@ -465,7 +469,7 @@ impl OmClient {
             session_policy: self.claims.session_policy.clone(),
             signing_key: self.claims.signing_key.clone(),
             attached_policies: None,
-            known_names: self.shared.names.offer(&body),
+            known_names: self.shared.names.offer(),
             s3_action: self.claims.s3_action.map(str::to_owned),
             s3_versioned: self.claims.s3_versioned.then_some(true),
             unprivileged: self.claims.unprivileged.then_some(true),

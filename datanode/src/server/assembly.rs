@@ -96,7 +96,7 @@ impl<'a> Assembly<'a> {
             store,
             clock.clone(),
         ));
-        let tokens = Arc::new(Tokens::new(clock.clone()));
+        let tokens = Arc::new(Tokens::new(clock.clone(), transport.clone()));
         let peers = Arc::new(Peers::new(
             Arc::new(channels(options, transport, Role::Datanode)),
             clock.clone(),

@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use ozone_proto::scm::TokenHolder;
 use ozone_rpc::server::PeerInfo;
 use ozone_telemetry::metric;
 use parking_lot::RwLock;
@@ -14,6 +15,7 @@ use tonic::{Request, Status};
 
 use crate::identity::{Role, Subject};
 use crate::join::is_bound_elsewhere;
+use crate::summary::Summary;
 
 /// A guard forgets its parsed certificates when it has this many.
 const MAX_SUBJECTS: usize = 1024;
@@ -25,6 +27,7 @@ pub struct Guard {
     roles: &'static [Role],
     /// By the bytes of the certificate, which would otherwise be parsed for each request.
     subjects: Arc<RwLock<HashMap<Vec<u8>, Subject>>>,
+    holders: Arc<RwLock<HashMap<Vec<u8>, TokenHolder>>>,
 }
 
 impl Guard {
@@ -34,6 +37,7 @@ impl Guard {
             cluster_id: cluster_id.into(),
             roles,
             subjects: Arc::default(),
+            holders: Arc::default(),
         }
     }
 
@@ -73,17 +77,40 @@ impl Guard {
     }
 
     fn subject(&self, certificate: &[u8]) -> Option<Subject> {
-        if let Some(subject) = self.subjects.read().get(certificate) {
-            return Some(subject.clone());
-        }
-        let subject = Subject::of_certificate(certificate)?;
-        let mut subjects = self.subjects.write();
-        if subjects.len() >= MAX_SUBJECTS {
-            subjects.clear();
-        }
-        subjects.insert(certificate.to_vec(), subject.clone());
-        Some(subject)
+        cached(&self.subjects, certificate, Subject::of_certificate)
     }
+
+    /// Describes the holder of `certificate` for the block tokens that it has requested at `requested_ms`.
+    pub fn holder(&self, certificate: &[u8], requested_ms: u64) -> Option<TokenHolder> {
+        let holder = cached(&self.holders, certificate, |certificate| {
+            let summary = Summary::of(&certificate.into()).ok()?;
+            Some(TokenHolder {
+                id: summary.subject.id,
+                requested_ms: 0,
+                serial: summary.serial,
+                first_serial: summary.lineage.serial,
+                since_ms: summary.lineage.since_ms,
+            })
+        });
+        holder.map(|it| TokenHolder { requested_ms, ..it })
+    }
+}
+
+fn cached<T: Clone>(
+    cache: &RwLock<HashMap<Vec<u8>, T>>,
+    certificate: &[u8],
+    parse: impl FnOnce(&[u8]) -> Option<T>,
+) -> Option<T> {
+    if let Some(known) = cache.read().get(certificate) {
+        return Some(known.clone());
+    }
+    let parsed = parse(certificate)?;
+    let mut cache = cache.write();
+    if cache.len() >= MAX_SUBJECTS {
+        cache.clear();
+    }
+    cache.insert(certificate.to_vec(), parsed.clone());
+    Some(parsed)
 }
 
 impl Interceptor for Guard {

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use ozone_proto::monitor::{CertificateReport, ServerReport};
+use ozone_proto::scm::TokenHolder;
 use ozone_proto::scm::TrustList;
 use ozone_rpc::channel::ClientIdentity;
 use ozone_rpc::server::ListenerIdentity;
@@ -44,6 +45,11 @@ impl Transport {
             cluster_id: String::new(),
             live: None,
         }
+    }
+
+    /// Whether SCM has revoked the block tokens of `holder`.
+    pub fn is_revoked(&self, holder: &TokenHolder) -> bool {
+        self.live.as_ref().is_some_and(|it| it.is_revoked(holder))
     }
 
     /// Returns a mutual TLS transport.

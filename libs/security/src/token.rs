@@ -84,6 +84,12 @@ pub enum TokenError {
     /// The signature does not match the content.
     #[error("forged block token: invalid signature")]
     Forged,
+    /// The user was disabled, or the certificate revoked, after the token was issued.
+    #[error("the block tokens of {holder} are revoked: get a new token from the OM")]
+    Revoked {
+        /// The user, or the id in the certificate of a service.
+        holder: String,
+    },
     /// The token has expired.
     #[error("block token of {owner} expired at {expired_ms} (now {now_ms}, ms since the epoch)")]
     Expired {

@@ -11,6 +11,7 @@ use ozone_proto::om::OmRequest;
 use ozone_proto::om::om_request::Body;
 use ozone_proto::om::om_response::Body as Reply;
 
+use crate::access::rights::NeedVisitor;
 use crate::error::{Result, refuse};
 use crate::ops::inode::batch;
 use crate::ops::inode::incremental_truncate::{self, Steps};
@@ -25,6 +26,14 @@ pub(crate) fn as_batch(body: &Body) -> Option<&BatchRequest> {
     match body {
         Body::Batch(request) => Some(request),
         _ => None,
+    }
+}
+
+/// Like [`super::needs`], also for the parts of a batch.
+pub(crate) fn all_needs(body: &Body, visit: NeedVisitor<'_>) {
+    match as_batch(body) {
+        Some(request) => batch::needs_of_parts(request, visit),
+        None => super::needs(body, visit),
     }
 }
 

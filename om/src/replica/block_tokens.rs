@@ -13,10 +13,10 @@ use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_macros::boxed_async;
 use ozone_proto::hdds::Pipeline;
 use ozone_proto::monitor::LoadOrigin;
-use ozone_proto::namespace::Secret;
+use ozone_proto::namespace::{BlockLocation, Secret};
 use ozone_proto::om::Status;
 use ozone_proto::scm::scm_security_service_client::ScmSecurityServiceClient;
-use ozone_proto::scm::{GetSecretKeysRequest, GetSecretKeysResponse};
+use ozone_proto::scm::{GetSecretKeysRequest, GetSecretKeysResponse, TokenHolder};
 use ozone_proto::virtual_block::VirtualBlock;
 use ozone_rpc::channel::Channels;
 use ozone_security::secret_keys::{KeyStore, SecretKey, SecretKeys};
@@ -138,8 +138,14 @@ impl Tokens {
         block: VirtualBlock,
         nonce: u64,
         origin: &LoadOrigin,
+        requested_ms: u64,
     ) -> Result<Token> {
         self.signed(&BlockTokenSecret {
+            holder: Some(Box::new(TokenHolder {
+                id: origin.user.clone(),
+                requested_ms,
+                ..TokenHolder::default()
+            })),
             owner: format!("reader-{nonce:x}"),
             virtual_block: Some(Box::new(block)),
             origin: Some(origin.encode_to_vec()),
@@ -147,8 +153,12 @@ impl Tokens {
         })
     }
 
-    /// Verifies a token of [`Self::read_virtual`], and returns its block.
-    pub(crate) fn verify_virtual(&self, token: &str, id: BlockId) -> Result<Box<VirtualBlock>> {
+    /// Verifies a token of [`Self::read_virtual`], and returns its block and its user.
+    pub(crate) fn verify_virtual(
+        &self,
+        token: &str,
+        id: BlockId,
+    ) -> Result<(Box<VirtualBlock>, String)> {
         let denied = |reason: String| OmError::refused(Status::PermissionDenied, reason);
         let verified = TokenVerifier::new(self.keys.clone()).verify_text(
             token,
@@ -157,9 +167,32 @@ impl Tokens {
             self.clock.wall_ms(),
         );
         let secret = verified.map_err(|error| denied(error.to_string()))?;
-        secret
-            .virtual_block
-            .ok_or_else(|| denied(format!("block {id} is not virtual")))
+        let block = secret.virtual_block;
+        let block = block.ok_or_else(|| denied(format!("block {id} is not virtual")))?;
+        Ok((block, secret.holder.unwrap_or_default().id))
+    }
+
+    /// Names `holder` in the read token of `location`, so that datanodes refuse the token once the holder is revoked.
+    pub(crate) fn bind(&self, location: &mut BlockLocation, holder: &TokenHolder) {
+        let block = BlockId::new(location.container, location.local);
+        let verifier = TokenVerifier::new(self.keys.clone());
+        let claims = Token::decode_text(&location.token).ok().and_then(|token| {
+            let now_ms = self.clock.wall_ms();
+            verifier
+                .verify_token(&token, block, AccessMode::Read, now_ms)
+                .ok()
+        });
+        let bound = claims.and_then(|claims| {
+            let holder = Some(Box::new(holder.clone()));
+            self.signed(&BlockTokenSecret { holder, ..claims }).ok()
+        });
+        // A client that gets no token asks again.
+        location.token = bound.map(|it| it.encode_text()).unwrap_or_default();
+    }
+
+    /// Returns the time at which a token expires that is signed at `now_ms`.
+    pub(crate) fn expiry_from(&self, now_ms: u64) -> u64 {
+        now_ms.saturating_add(u64::try_from(self.lifetime.as_millis()).unwrap_or(u64::MAX))
     }
 
     /// A token to write the block, `length` bytes at most, and to read it.
@@ -244,11 +277,10 @@ impl Tokens {
 
     /// Returns the claims of a token to read a whole block.
     fn claims(&self, block: BlockId) -> BlockTokenSecret {
-        let lifetime = u64::try_from(self.lifetime.as_millis()).unwrap_or(u64::MAX);
         BlockTokenSecret {
             owner: "om".to_owned(),
             block,
-            expires_ms: self.clock.wall_ms().saturating_add(lifetime),
+            expires_ms: self.expiry_from(self.clock.wall_ms()),
             pipeline: None,
             virtual_block: None,
             cipher: None,

@@ -1,6 +1,6 @@
 //! The OM's calls to the security service of SCM's leader.
 
-use ozone_proto::scm::{DataKeyList, RevokeOmRequest};
+use ozone_proto::scm::{DataKeyList, RevokeBlockTokensRequest, RevokeOmRequest};
 use ozone_rpc::channel::ClientIdentity;
 use ozone_security::data_keys::DataKeys;
 use ozone_security::signer::{SecurityClient, SignError, Signer};
@@ -41,7 +41,7 @@ impl ScmSecurity {
         }
     }
 
-    /// Revokes the certificates of a removed OM. A failure is final, because a repeated request would not find that OM.
+    /// Revokes the certificates of a removed OM. A failure is final for a request, which would not find that OM again.
     pub(crate) async fn revoke_om(&self, id: Uuid) -> Result<()> {
         let send = move |mut client: SecurityClient| async move {
             client
@@ -53,11 +53,36 @@ impl ScmSecurity {
         let revoked = self.signer.call(self.identity.clone(), send).await;
         revoked.map(drop).map_err(|error| {
             let text = format!(
-                "the OM is removed, but its certificate is still valid ({}): run `ozone admin cert revoke --id {id}`",
+                "the OM is removed, but its certificate is still valid ({}): the leader revokes it when SCM answers, or run `ozone admin cert revoke --id {id}`",
                 reason(error)
             );
             tracing::warn!("{text}");
             refuse::invalid(text)
+        })
+    }
+
+    /// Revokes the block tokens that `user` has requested up to `at_ms`, which all expire by `until_ms`.
+    pub(crate) async fn revoke_block_tokens(
+        &self,
+        user: &str,
+        at_ms: u64,
+        until_ms: u64,
+    ) -> Result<()> {
+        let send = |mut client: SecurityClient| {
+            let user = user.to_owned();
+            let request = RevokeBlockTokensRequest {
+                user,
+                at_ms,
+                until_ms,
+            };
+            async move { client.revoke_block_tokens(request).await }
+        };
+        let revoked = self.signer.call(self.identity.clone(), send).await;
+        revoked.map(drop).map_err(|error| {
+            OmError::Scm(format!(
+                "cannot revoke the block tokens of {user}: {}",
+                reason(error)
+            ))
         })
     }
 }

@@ -15,6 +15,7 @@ use ozone_proto::om::Status;
 use ozone_proto::virtual_block::{FIRST_CONTAINER, GetMapRequest, MapPage, VirtualBlock};
 use sha2::{Digest, Sha256};
 
+use crate::access::disabled;
 use crate::error::{OmError, Result, refuse};
 use crate::replica::Replica;
 use crate::state::reads::inode;
@@ -29,7 +30,9 @@ impl Replica {
     /// Returns a page of the map of the virtual block that the request's token describes.
     pub(crate) async fn virtual_map(&self, request: &GetMapRequest) -> Result<MapPage> {
         let id = BlockId::new(request.container, request.local);
-        let block = self.blocks.tokens.verify_virtual(&request.token, id)?;
+        let (block, user) = self.blocks.tokens.verify_virtual(&request.token, id)?;
+        self.read_cached(move |rows| disabled::check(rows, &user))
+            .await?;
         if !block.range().contains(&request.offset) {
             return Err(refuse::invalid(format!(
                 "offset {} is outside of block {id}",

@@ -20,7 +20,7 @@ use crate::leader::grants::LEASE_DURATION;
 use crate::replica::Replica;
 use crate::request::call::Call;
 use crate::request::targets::RequestTargets;
-use crate::request::{authorize, encryption, read};
+use crate::request::{authorize, encryption, read, xattrs};
 use crate::state::message::build_response;
 
 /// Maximum number of reads in one read-index request.
@@ -95,6 +95,7 @@ impl Follower {
         }
         metrics::counter!(metric::OM_FOLLOWER_READS).increment(1);
         let mut response = build_response(request, reply);
+        xattrs::redact(call, &mut response, replica).await?;
         // The leader may have a key that this member lacks.
         encryption::reveal_response(request, &mut response, replica)
             .await

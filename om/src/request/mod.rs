@@ -18,3 +18,4 @@ pub mod runner;
 pub(crate) mod serving;
 pub mod state_machine;
 pub(crate) mod targets;
+mod xattrs;

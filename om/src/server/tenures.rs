@@ -36,6 +36,7 @@ use crate::workers::moves::follower::MoveFollower;
 use crate::workers::prefix_index::PrefixIndexer;
 use crate::workers::recount::Recount;
 use crate::workers::restore::Restorer;
+use crate::workers::revocations::RevocationDelivery;
 use crate::workers::s3_secrets::EncryptSecrets;
 use crate::workers::schedules::Scheduler;
 use crate::workers::stalls::StallWatch;
@@ -210,6 +211,7 @@ impl Tenures {
         workers.spawn(EncryptSecrets(runner.clone()));
         workers.spawn(IdentityWatch(runner.clone(), Default::default()));
         workers.spawn(IssuerKeys(runner.clone()));
+        workers.spawn(RevocationDelivery::new(runner.clone()));
         workers.spawn(Dispatcher::new(runner.clone()));
         workers.spawn(PrefixIndexer::new(runner.clone()));
         workers.spawn(Recount(runner.clone()));

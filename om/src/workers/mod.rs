@@ -23,6 +23,7 @@ pub(crate) mod prefix_index;
 pub(crate) mod recount;
 pub(crate) mod restore;
 mod retained_sessions;
+pub(crate) mod revocations;
 pub(crate) mod s3_secrets;
 pub mod saved_metrics;
 pub(crate) mod schedules;

@@ -265,6 +265,9 @@ impl Tree for SnapshotTree {
     async fn get_xattr(&self, ino: u64, name: &[u8]) -> Result<Bytes> {
         let node = self.snapshots.get(ino)?;
         xattr::check(name)?;
+        if name.starts_with(b"user.") && node.row().withholds_xattrs {
+            return Err(Errno::EACCES.into());
+        }
         let found = node
             .row()
             .xattrs

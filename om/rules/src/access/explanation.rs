@@ -64,6 +64,7 @@ impl Principal {
             },
             standing,
             is_confined: false,
+            is_from_host: false,
             known_names: None,
             subtree: None,
             is_for_any_user: false,

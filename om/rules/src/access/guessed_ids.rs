@@ -4,6 +4,7 @@ use ozone_model::NativeAcl;
 use ozone_model::native_acl::{HIDDEN_DIRECTORY, LIST};
 use ozone_proto::om::{Standing, Status};
 
+use super::decision::Ground;
 use super::place::{BUCKET, Depth, Place};
 use super::rights::Right;
 use crate::error::{OmError, Result, refuse};
@@ -11,6 +12,7 @@ use crate::state::namespace;
 use crate::state::principal::Principal;
 use crate::state::target::Target;
 use crate::store::layout_version::Feature;
+use crate::store::rows::Rows;
 
 impl Principal {
     /// Whether the caller is a trusted mount, a gateway or an administrator.
@@ -67,14 +69,47 @@ impl Principal {
             .ok_or_else(|| refuse::stale(row.object_id))
     }
 
-    /// Refuses a read by id below a directory whose name the caller has no way to learn, unless the request has that name.
-    /// A secret name in a directory of mode 0711 then protects a subdirectory, as it does on a local filesystem.
-    pub(super) fn check_path_known(&self, target: Target<'_>, place: &Place) -> Result<()> {
-        // The id of a directory in an object store is a hash of its path.
-        let is_checked = !self.may_resolve_ids() && place.flat_root.is_none();
-        let Some(known) = self.known_names.as_ref().filter(|_| is_checked) else {
+    /// Like [`check_path_known`](Self::check_path_known), for a change. Only the leader checks that, before it proposes the
+    /// command, so that the names need not enter the log. A target that does not exist yet is left to apply.
+    pub fn check_change_known(
+        &self,
+        known: &[String],
+        right: Right,
+        target: Target<'_>,
+        rows: &impl Rows,
+    ) -> Result<()> {
+        // The holder of a lock must be able to release it after a rename.
+        if matches!(right, Right::Name | Right::Lock) || matches!(target, Target::Key(..)) {
             return Ok(());
+        }
+        let place = match Place::find(rows, right, target, self) {
+            Ok(Some(place)) => place,
+            Err(fault) if !fault.is_refusal() => return Err(fault),
+            _ => return Ok(()),
         };
+        // The writer of a new file must be able to finish it after a rename above it.
+        let is_own_file = matches!(target, Target::Inode(_))
+            && !place.is_directory()
+            && (place.target.as_ref()).is_some_and(|it| it.is_owned_by(&self.identity));
+        let ground = self.decide(right, None, &place);
+        match is_own_file || ground.is_ok_and(|it| it != Ground::Acl) {
+            true => Ok(()),
+            false => self.check_path_known(known, target, &place),
+        }
+    }
+
+    /// Refuses a request by id below a directory whose name the caller has no way to learn, unless that name is `known`.
+    /// A secret name in a directory of mode 0711 then protects a subdirectory, as it does on a local filesystem.
+    pub(super) fn check_path_known(
+        &self,
+        known: &[String],
+        target: Target<'_>,
+        place: &Place,
+    ) -> Result<()> {
+        // The id of a directory in an object store is a hash of its path.
+        if self.may_resolve_ids() || place.flat_root.is_some() {
+            return Ok(());
+        }
         let given = String::from_utf8_lossy(match target {
             Target::Entry(_, name) | Target::EntryInBucket(_, name) => &name[..],
             Target::Inode(Some(inode)) => &inode.name[..],

@@ -31,6 +31,7 @@ pub(crate) mod subtree;
 mod trash;
 pub mod users;
 mod views;
+pub mod xattrs;
 
 use ozone_proto::namespace::{BucketRow, DirRef, InodeRow};
 use ozone_proto::om::Status;
@@ -152,8 +153,8 @@ impl Principal {
             .decide(right, action, &place)
             .or_else(|refusal| self.ground_of_any_user(right, &place).ok_or(refusal))?;
         self.check_name_known(right, target, &place)?;
-        if ground == Ground::Acl {
-            self.check_path_known(target, &place)?;
+        if let Some(known) = self.known_names.as_ref().filter(|_| ground == Ground::Acl) {
+            self.check_path_known(known, target, &place)?;
         }
         let is_recursive = right == Right::List
             && (matches!(target, Target::Listing(page) if place.flat_root.is_some() && page.prefix.is_none())

@@ -20,7 +20,9 @@ pub struct Principal {
     pub subtree: Option<String>,
     /// Whether the request is from a host that squashes root, for a file that any of its users may have open.
     pub(crate) is_for_any_user: bool,
-    /// The names by which the caller shows that it has not guessed the id of a directory. `None` if the request needs none.
+    /// Whether the caller is confined because of the certificate of a host, whose mount acts for all its users.
+    pub is_from_host: bool,
+    /// The names by which the caller shows that it has not guessed the id of a directory. `None` unless a read needs them.
     pub(crate) known_names: Option<Vec<String>>,
     pub session_policy: Option<Policy>,
     /// The named policies of the caller and of its groups.
@@ -38,6 +40,16 @@ pub struct Principal {
     pub layout: LayoutVersion,
 }
 
+/// Returns the names of directories in `request`, or `None` if the OM itself has found its ids, for a Hadoop client.
+pub fn known_names(request: &OmRequest) -> Option<Vec<String>> {
+    let context = request.context.as_ref();
+    let context = context.filter(|it| it.interface() != "hadoop")?;
+    let paths = context.known_names.iter();
+    let names = paths.flat_map(|it| it.split(|byte| *byte == b'/'));
+    let texts = names.map(|it| String::from_utf8_lossy(it).into_owned());
+    Some(texts.take(MAX_KNOWN_NAMES).collect())
+}
+
 impl Principal {
     /// Returns the caller of an authenticated request, or `None` if it is not checked.
     pub fn of(request: &OmRequest) -> Option<Self> {
@@ -48,18 +60,11 @@ impl Principal {
         let is_mapped = |id: &u32| *id != UNMAPPED;
         // An undecodable policy allows nothing.
         let decode = |bytes: &bytes::Bytes| Policy::decode(&**bytes).unwrap_or_default();
-        // The OM itself finds the ids for the paths of a Hadoop client.
-        let needs_names = decided.confined()
-            && context.interface() != "hadoop"
-            && request.body.as_ref().is_some_and(needs_known_names);
-        let known_names = needs_names.then(|| {
-            let paths = context.known_names.iter();
-            let names = paths.flat_map(|it| it.split(|byte| *byte == b'/'));
-            let texts = names.map(|it| String::from_utf8_lossy(it).into_owned());
-            texts.take(MAX_KNOWN_NAMES).collect()
-        });
+        let needs_names =
+            decided.confined() && request.body.as_ref().is_some_and(needs_known_names);
         Some(Self {
-            known_names,
+            known_names: needs_names.then(|| known_names(request)).flatten(),
+            is_from_host: decided.for_any_user.is_some() || context.subtree.is_some(),
             identity: Identity {
                 user: user.user_name().to_owned(),
                 groups: context.groups.clone(),

@@ -11,13 +11,14 @@ use ozone_proto::om::{
 };
 use ozone_raft::{Group, Member, MemberRole, RaftError};
 
+use super::revocations;
 use crate::access::rights::{Access, Mounts};
 use crate::error::{OmError, Result, refuse};
 use crate::ops::operation::{LeaderOperation, Operation, RowBound, Serve, Targets, Verb};
 use crate::replica::Replica;
 
 /// Within this time, a running OM hears of its removal and exits. It needs its certificate for that.
-const REMOVAL_NOTICE: Duration = Duration::from_secs(3);
+pub(crate) const REMOVAL_NOTICE: Duration = Duration::from_secs(3);
 
 impl Operation for ServiceListRequest {
     type Reply = ServiceListResponse;
@@ -112,11 +113,21 @@ impl LeaderOperation for RemoveOmRequest {
             .iter()
             .filter(|member| member.info.name == self.node_id)
         {
-            group
-                .remove_member(member.id)
-                .await
-                .map_err(|error| refusal(error, member))?;
-            Box::pin(revoke(ctx.leader, member.id)).await?;
+            // Queued first, so that the next leader completes the revocation if this one dies after the removal.
+            let id = member.id.to_string();
+            let queued = Box::pin(revocations::add(id.clone(), ctx)).await?;
+            let outcome = match group.remove_member(member.id).await {
+                Ok(()) => {
+                    Box::pin(revoke(ctx.leader, member.id)).await?;
+                    Ok(())
+                }
+                Err(refused @ RaftError::Members(_)) => Err(refusal(refused, member)),
+                Err(undecided) => return Err(undecided.into()),
+            };
+            if let Some(queued_ms) = queued {
+                revocations::remove(id, queued_ms, ctx.proposer).await?;
+            }
+            outcome?;
         }
         Ok(RemoveOmResponse {})
     }

@@ -2,11 +2,15 @@
 //! nor an outage of SCM loses one. `workers/revocations.rs` delivers them.
 
 use ozone_om_schema::{Counter, RevocationKey};
+use ozone_proto::om::om_request::Body;
 use ozone_proto::om::{QueueRevocationRequest, QueueRevocationResponse};
+use ozone_security::trust::BLOCK_TOKENS_OF;
 
 use crate::access::rights::Access;
 use crate::error::Result;
-use crate::ops::operation::{Operation, RowBound, Space, Targets, Verb, WriteOperation};
+use crate::ops::operation::{
+    Operation, Proposer, RowBound, Serve, Space, Targets, Verb, WriteOperation,
+};
 use crate::state::apply::Apply;
 use crate::store::layout_version::Feature;
 use crate::tables;
@@ -34,10 +38,36 @@ impl WriteOperation for QueueRevocationRequest {
     }
 }
 
-/// Queues the revocation of `id`.
-pub(crate) fn queue(apply: &mut Apply<'_>, id: &str) {
+fn queue(apply: &mut Apply<'_>, id: &str) {
     if apply.command.layout.has(Feature::QueuedRevocations) {
         let now_ms = Counter(apply.time_ms().unsigned_abs());
         apply.put(tables::REVOCATION, &RevocationKey::new(id), &now_ms);
     }
+}
+
+/// Queues the revocation of the block tokens that `user` has.
+pub(crate) fn queue_block_tokens(apply: &mut Apply<'_>, user: &str) {
+    queue(apply, &format!("{BLOCK_TOKENS_OF}{user}"));
+}
+
+/// Queues the revocation of `id` by a command of its own. Returns the time of its entry, or `None` during an upgrade.
+pub(super) async fn add(id: String, ctx: &Serve<'_>) -> Result<Option<Counter>> {
+    if !ctx.leader.common_layout().has(Feature::QueuedRevocations) {
+        return Ok(None);
+    }
+    let key = RevocationKey::new(&id);
+    let request = QueueRevocationRequest { id, done_ms: None };
+    let body = Body::QueueRevocation(request);
+    ctx.proposer.propose_checked(body).await?;
+    let entry = ctx
+        .leader
+        .read_cached(move |rows| tables::REVOCATION.get(rows, &key));
+    entry.await
+}
+
+/// Removes the entry for `id` that was queued at `queued_ms`.
+pub(crate) async fn remove(id: String, queued_ms: Counter, proposer: &dyn Proposer) -> Result<()> {
+    let done_ms = Some(queued_ms.0);
+    let body = Body::QueueRevocation(QueueRevocationRequest { id, done_ms });
+    proposer.propose_checked(body).await.map(drop)
 }

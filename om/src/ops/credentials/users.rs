@@ -19,6 +19,7 @@ use crate::access::rights::Access;
 use crate::access::{identities, issuers};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
+use crate::ops::admin::revocations;
 use crate::ops::operation::{
     Operation, Plan, Prepare, Proposer, ReadOperation, RowBound, Services, Space, Targets, Verb,
     WriteOperation,
@@ -185,6 +186,9 @@ impl WriteOperation for SetUserRequest {
             Some(true) if row.disabled_ms == 0 => row.disabled_ms = now,
             Some(false) => row.disabled_ms = 0,
             _ => {}
+        }
+        if self.disabled() && !was_disabled {
+            revocations::queue_block_tokens(apply, &self.user);
         }
         if self.disabled.is_some() && apply.command.layout.has(Feature::Identities) {
             if self.disabled() {

@@ -17,6 +17,7 @@ use crate::access::policy::document;
 use crate::access::rights::Access;
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
+use crate::ops::admin::revocations;
 use crate::ops::credentials::{s3_keys, users};
 use crate::ops::operation::{
     Operation, Plan, Prepare, Proposer, RowBound, Space, Targets, Verb, WriteOperation,
@@ -412,6 +413,9 @@ fn remove_user(apply: &mut Apply<'_>, holder: &Holder) -> Result<()> {
         count_attachment(apply, policy, -1)?;
     }
     s3_keys::delete_all(apply, name)?;
+    if old.disabled_ms == 0 && !old.is_role {
+        revocations::queue_block_tokens(apply, name);
+    }
     let row = UserRow {
         version: ROW_VERSION,
         disabled_ms: now,

@@ -48,7 +48,7 @@ pub(super) async fn authenticate(
             )));
         }
         decided.confined = Some(true);
-        decided.for_any_user = is_for_any_user.then_some(true);
+        decided.for_any_user = Some(is_for_any_user);
         let writers = request.body.iter_mut().flat_map(ops::special::writers);
         for writer in writers.filter(|it| it.as_str() == SUPERUSER) {
             SQUASHED.clone_into(writer);

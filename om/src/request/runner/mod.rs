@@ -44,7 +44,7 @@ use crate::request::activity::Activity;
 use crate::request::call::Call;
 use crate::request::read::snapshot_of;
 use crate::request::targets::RequestTargets;
-use crate::request::{checks, encryption};
+use crate::request::{checks, encryption, xattrs};
 use crate::state::message::{build_response, client_of};
 
 /// After this many attempts that met further delegations, a request recalls all directories of its buckets.
@@ -92,6 +92,7 @@ impl Runner {
                     .pause_before_repeat(&call, &mut response, &mut repeats)
                     .await?
                 else {
+                    xattrs::redact(&call, &mut response, &self.leader).await?;
                     return Ok::<_, OmError>(response);
                 };
                 drop(response);
@@ -185,7 +186,7 @@ impl Runner {
             return Ok(None);
         }
         if !repeated && rights::needs_early_check(call) {
-            repeated = Box::pin(self.check_early(call)).await?;
+            repeated = Box::pin(self.check_early(call, guard.buckets())).await?;
         }
         if !repeated && self.meets_write_leases(guard) {
             Box::pin(self.recall_tails(call, guard)).await?;

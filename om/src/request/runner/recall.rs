@@ -104,7 +104,7 @@ impl Runner {
 
     /// Refuses a caller that would lack the right after the eviction, so that a stranger costs no mount its changes.
     async fn check_rival(&self, call: &Call<'_>) -> Result<()> {
-        match self.check_early(call).await {
+        match self.check_early(call, &[]).await {
             // For example, the name may be among the unsent changes.
             Err(error) if error.is_refusal() && error.status() != Status::PermissionDenied => {
                 Ok(())

@@ -12,14 +12,15 @@ use crate::access::{identities, new_objects};
 use crate::error::{Result, refuse};
 use crate::ops::credentials::accounts;
 use crate::ops::operation::Kind;
-use crate::ops::{self, identity};
+use crate::ops::{self, identity, special};
 use crate::request::call::Call;
 use crate::request::targets::RequestTargets;
 use crate::request::{authorize, checks};
 use crate::state::message::is_from_hadoop_client;
-use crate::state::principal::Principal;
+use crate::state::principal::{Principal, known_names};
 use crate::state::{limits, snapshots};
 use crate::store::View;
+use crate::store::layout_version::Feature;
 
 /// A request with more targets is checked on a blocking thread.
 const FEW_TARGETS: usize = 4;
@@ -84,19 +85,31 @@ impl Runner {
 
     /// Refuses a request before it has any effect on others. Returns true instead if its first copy has been applied
     /// meanwhile, which may have changed the rights.
-    pub(super) async fn check_early(&self, call: &Call<'_>) -> Result<bool> {
+    pub(super) async fn check_early(&self, call: &Call<'_>, buckets: &[u64]) -> Result<bool> {
         let (request, body) = (call.request, call.body);
         let Some(principal) = &call.principal else {
             return Ok(false);
         };
         let mut needs_any = false;
         ops::needs(body, &mut |_, _| needs_any = true);
-        if !needs_any {
+        let names = self.names_of_change(call, principal, buckets).await;
+        if !needs_any && names.is_none() {
             return Ok(false);
         }
         checks::check_bounds(body, call.plan.rows)?;
         let (principal, checked) = (principal.clone(), body.clone());
-        let check = move |rows: &View<'_>| ops::check_rights(&principal, &checked, rows).map(drop);
+        let check = move |rows: &View<'_>| {
+            ops::check_rights(&principal, &checked, rows)?;
+            let mut outcome = Ok(());
+            if let Some(names) = &names {
+                special::all_needs(&checked, &mut |right, target| {
+                    if outcome.is_ok() {
+                        outcome = principal.check_change_known(names, right, target, rows);
+                    }
+                });
+            }
+            outcome
+        };
         let mut targets = 0;
         ops::targets(body, &mut |_| targets += 1);
         let outcome = match targets <= FEW_TARGETS {
@@ -107,6 +120,25 @@ impl Runner {
             Err(_) if matches!(self.leader.state.cached_reply(request), Ok(Some(_))) => Ok(true),
             outcome => outcome.map(|()| false),
         }
+    }
+
+    /// Returns the names by which the caller must show that it has not guessed the ids in a change, if it must.
+    async fn names_of_change(
+        &self,
+        call: &Call<'_>,
+        principal: &Arc<Principal>,
+        buckets: &[u64],
+    ) -> Option<Vec<String>> {
+        // Clients of earlier releases do not send the names with every change.
+        let is_exempt = principal.may_resolve_ids()
+            || principal.is_from_host
+            || !self
+                .leader
+                .common_layout()
+                .has(Feature::KnownNamesOfChanges)
+            || (special::as_batch(call.body).is_some()
+                && self.may_decide_rights(Some(principal), buckets).await);
+        known_names(call.request).filter(|_| !is_exempt)
     }
 
     /// Whether the caller's mount may skip the OM's checks of rights in `buckets`: it is trusted, or controls them.

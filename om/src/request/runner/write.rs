@@ -45,6 +45,9 @@ impl Runner {
             Box::pin(self.leader.grants.wait_inherited_pages(call.session)).await;
         }
         self.resolve_names(command).await?;
+        if let Some(context) = &mut command.context {
+            context.known_names.clear();
+        }
         if let Some(body) = &mut command.body {
             disk_space::check(self.leader.group.is_out_of_space(), call.plan.space)?;
             checks::check_bounds(body, call.plan.rows)?;

@@ -15,8 +15,8 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::metadata::errors::InvalidMetadataValue;
 use tonic::{Request, Response, Status};
 
-use crate::ops;
 use crate::ops::operation::Kind;
+use crate::ops::{self, special};
 use crate::replica::Replica;
 use crate::replica::identities::Host;
 use crate::replica::members::ClientAddresses;
@@ -50,7 +50,24 @@ impl unary::Method for OmService {
             self.check_cluster(&request)?;
             let peer = peer_of(&self.guard, &request)?;
             let charge = request.extensions().get::<Arc<Charge>>().cloned();
-            self.submit(peer, request.into_inner(), charge).await
+            let connection = request.extensions().get::<PeerInfo>();
+            let certificates = connection.and_then(|it| it.certificates.clone());
+            // Taken before any check, so that a user who is disabled meanwhile gets no token that outlasts the revocation.
+            let began_ms = self.replica.clock.wall_ms();
+            let mut response = self.submit(peer, request.into_inner(), charge).await?;
+            if let Some(own) = certificates.as_ref().and_then(|it| it.first())
+                && let Some(map) = response
+                    .get_mut()
+                    .body
+                    .as_mut()
+                    .and_then(special::extent_map)
+                && let Some(holder) = self.guard.holder(own, began_ms)
+            {
+                for location in &mut map.locations {
+                    self.replica.blocks.tokens.bind(location, &holder);
+                }
+            }
+            Ok(response)
         })
     }
 }

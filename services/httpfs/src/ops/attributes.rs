@@ -43,8 +43,7 @@ pub(super) async fn get_xattrs(call: Call) -> Result<Reply> {
 
 /// The protocol wraps this array in a string.
 pub(super) async fn list_xattrs(call: Call) -> Result<Reply> {
-    let found = call.ofs.status(&call.path).await?.xattrs(&[])?;
-    let names: Vec<_> = found.into_iter().map(|(name, _)| name).collect();
+    let names = call.ofs.status(&call.path).await?.xattr_names();
     reply::counted(
         &json!({ "XAttrNames": json!(names).to_string() }),
         &call.memory(),

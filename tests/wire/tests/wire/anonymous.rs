@@ -48,7 +48,7 @@ pub(crate) fn without_certificate(cluster: &Daemons) -> ClientIdentity {
     ClientIdentity::Tls(Arc::new(config).into())
 }
 
-async fn send(
+pub(crate) async fn send(
     channel: &Channel,
     block: &BlockLocation,
     token: &str,

@@ -33,3 +33,4 @@ mod snapshot_changes;
 mod snapshot_owners;
 mod streams;
 mod tokens;
+mod xattrs;

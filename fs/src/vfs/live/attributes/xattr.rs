@@ -39,6 +39,9 @@ impl Attributes {
             let found = row.xattrs.into_iter().find(|it| it.name == name);
             return Ok(found.ok_or(Errno::ENODATA)?.value);
         }
+        if name.starts_with(b"user.") && inode.with_row(|row| row.withholds_xattrs) {
+            return Err(Errno::EACCES.into());
+        }
         value(&inode, name).ok_or_else(|| Errno::ENODATA.into())
     }
 

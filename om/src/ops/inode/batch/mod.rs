@@ -16,7 +16,7 @@ use ozone_proto::om::Status;
 pub(crate) use self::parts::{new_directories, new_files, plans, run_steps, trailing_create};
 pub use self::runs::{apply, apply_in_runs};
 use super::{commit, create, set_attr, unlink};
-use crate::access::rights::{Access, Mounts, Right};
+use crate::access::rights::{Access, Mounts, NeedVisitor, Right};
 use crate::error::{OmError, Result, refuse};
 use crate::leader::Leader;
 use crate::leader::grants::Grantor;
@@ -45,6 +45,16 @@ macro_rules! with_verb {
             Part::Publish($message) => $body,
         }
     };
+}
+
+/// Calls `visit` for each right that a part needs.
+pub(crate) fn needs_of_parts(request: &BatchRequest, visit: NeedVisitor<'_>) {
+    if let Some(create) = trailing_create(request) {
+        create.targets(&mut Targets::with_rights(create.rights().access, visit));
+    }
+    for change in request.parts.iter().flat_map(|part| &part.change) {
+        with_verb!(change, r => r.targets(&mut Targets::with_rights(r.rights().access, visit)));
+    }
 }
 
 impl Operation for BatchRequest {

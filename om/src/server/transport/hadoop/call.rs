@@ -48,6 +48,8 @@ pub(super) struct Call<'a> {
     user: &'a str,
     address: IpAddr,
     id: CallId,
+    /// The wall time before any check of the caller.
+    pub(super) began_ms: u64,
 }
 
 impl<'a> Call<'a> {
@@ -66,6 +68,7 @@ impl<'a> Call<'a> {
         };
         let runner = handler.runner().await?;
         Ok(Self {
+            began_ms: runner.leader.clock.wall_ms(),
             handler,
             authenticator,
             runner,

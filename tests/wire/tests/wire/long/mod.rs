@@ -7,6 +7,7 @@ mod fuzz;
 mod hadoop;
 mod hidden_names;
 mod replication;
+mod revoked_tokens;
 mod roles;
 mod scm_replicas;
 mod sessions;

@@ -11,6 +11,13 @@ use crate::secure::{self, TIMEOUT};
 
 #[test]
 fn the_group_refuses_the_certificate_of_a_decommissioned_om() {
+    assert_revoked_by(|cluster, _, decommission| {
+        cluster.succeed(decommission);
+    });
+}
+
+/// `remove` gets the leader, and the command that decommissions another OM.
+pub(crate) fn assert_revoked_by(remove: impl FnOnce(&mut Daemons, Daemon, &[&str])) {
     let mut cluster = Daemons::new(DaemonOptions {
         datanodes: 1,
         properties: vec![("ozone.security.enabled", "true")],
@@ -24,7 +31,7 @@ fn the_group_refuses_the_certificate_of_a_decommissioned_om() {
     let stolen = Credentials::load(&cluster.om_dir(removed).join("om"));
     let identity = secure::identity(stolen.unwrap().unwrap());
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let call_as_member = |om: usize| {
+    let call_as_member = |cluster: &Daemons, om: usize| {
         let address = format!(
             "127.0.0.1:{}",
             cluster.om_property("ozone.om.ratis.port", om)
@@ -36,16 +43,20 @@ fn the_group_refuses_the_certificate_of_a_decommissioned_om() {
             reply.map_err(|status| describe(&status))
         })
     };
-    wait_for(TIMEOUT, || call_as_member(cluster.om_leader()));
+    wait_for(TIMEOUT, || call_as_member(&cluster, cluster.om_leader()));
 
-    cluster.succeed(&[
-        "admin",
-        "om",
-        "decommission",
-        "-nodeid",
-        &format!("om{removed}"),
-    ]);
-    wait_for(TIMEOUT, || match call_as_member(leader) {
+    remove(
+        &mut cluster,
+        Daemon::OmNode(leader),
+        &[
+            "admin",
+            "om",
+            "decommission",
+            "-nodeid",
+            &format!("om{removed}"),
+        ],
+    );
+    wait_for(TIMEOUT, || match call_as_member(&cluster, leader) {
         Err(reason) if reason.to_lowercase().contains("revoked") => Ok(()),
         other => Err(format!("{other:?}")),
     });

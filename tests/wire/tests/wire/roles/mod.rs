@@ -1,6 +1,7 @@
 //! The roles of mounts, gateways and Recon, and the join tokens that grant roles.
 
-mod decommission;
+pub(crate) mod decommission;
+mod join_files;
 pub(crate) mod join_tokens;
 mod secrets;
 mod sign_in;

@@ -197,7 +197,7 @@ async fn locate(
         let token = replica
             .blocks
             .tokens
-            .read_virtual(id, block, nonce, &origin)?;
+            .read_virtual(id, block, nonce, &origin, call.began_ms)?;
         Ok(KeyLocation {
             token: Some(token.to_proto()),
             ..location(id, length, pipeline)

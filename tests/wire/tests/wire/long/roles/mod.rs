@@ -1,5 +1,6 @@
 //! The long tests of [`crate::roles`].
 
+mod decommission;
 mod join_tokens;
 mod requests;
 mod subtree;
