@@ -214,7 +214,7 @@ function FilesPage({ path = '/', snapshot = '', compare, file, after, view, pref
           {sizes && sizes.size > 0 && (
             <Card title="Sizes" note={`${size(sizes.size)} in ${counted(sizes.files, 'file')} · ${size(sizes.withCopies)} with copies`}>
               <Treemap place={place} tiles={sizes.tiles} total={sizes.size} />
-              {!sizes.complete && <p class="muted">This directory is very large: the tiles are the largest of its first entries.</p>}
+              {!sizes.complete && <p class="muted">This tree is very large, so the sizes may leave out some of its entries.</p>}
             </Card>
           )}
         </div>
