@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::Error;
 use ozone_common::report;
+use ozone_fs::MountError;
 use ozone_mirror::MirrorError;
 
 use crate::output::OutputError;
@@ -38,10 +39,14 @@ pub(crate) fn report(error: &Error) {
     }
 }
 
-/// Prints the error and returns [`FAILED`].
+/// Prints the error, and returns its exit code. That is [`FAILED`], unless the CSI driver must recognize the cause.
 pub(crate) fn fail(error: impl Into<Error>) -> ExitCode {
-    report(&error.into());
-    ExitCode::from(FAILED)
+    let error = error.into();
+    report(&error);
+    ExitCode::from(match error.downcast_ref() {
+        Some(MountError::Locked(_)) => ozone_csi::LOCKED_EXIT_CODE,
+        _ => FAILED,
+    })
 }
 
 #[cfg(test)]

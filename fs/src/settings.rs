@@ -32,6 +32,8 @@ pub(crate) struct Settings {
     pub(crate) kernel_clears_writes: bool,
     /// Whether mkdir and rmdir in `.snapshot` fail.
     pub(crate) read_only_snapshots: bool,
+    /// Whether the mount locks its root, which is a bucket, against other such mounts.
+    pub(crate) is_exclusive: bool,
     /// Receives the state that the next server needs.
     pub(crate) ledger: Ledger,
 }

@@ -463,6 +463,7 @@ mod tests {
                 om: String::new(),
                 mountpoint: PathBuf::new(),
                 options: vec![list.to_owned()],
+                exclusive: false,
                 descriptor_store: None,
             };
             assert_eq!(

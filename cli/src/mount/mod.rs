@@ -52,6 +52,9 @@ pub(crate) struct MountArgs {
     /// signal then leaves the mount in place, and the next start resumes it.
     #[arg(long, value_name = "SOCKET")]
     descriptor_store: Option<PathBuf>,
+    /// For the CSI driver: locks the mounted bucket against all other mounts with this option.
+    #[arg(long, hide = true)]
+    exclusive: bool,
 }
 
 /// Whether a guard has started this process.

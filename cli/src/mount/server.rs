@@ -207,6 +207,7 @@ fn configure(args: &MountArgs, config: &Config) -> Result<(ClientConfig, MountOp
     let mut options = MountOptions {
         source: args.om.clone(),
         has_guard: true,
+        is_exclusive: args.exclusive,
         ..MountOptions::default()
     };
     for list in &args.options {

@@ -17,17 +17,22 @@ impl LockManager {
     /// Whether [`check_caller`](Self::check_caller) may refuse a change, or make it wait.
     pub(crate) fn may_have_lost_locks(&self) -> bool {
         // A live lease proves that the session has not expired.
-        self.locks.has_lost() || (self.locks.has_any() && !self.leases.alive())
+        self.locks.has_lost()
+            || (self.locks.has_any() && !self.leases.alive())
+            || self.sessions.may_have_lost_bucket()
     }
 
     /// Fails with EIO if the caller works under a lost lock. If the mount has not heard from the OM lately, a caller with
-    /// any lock waits until it has: its change would otherwise reach the OM before the mount learns of an eviction.
+    /// any lock waits until it has: its change would otherwise reach the OM before the mount learns of an eviction. All
+    /// callers of an exclusive mount work under the lock on its bucket.
     pub(crate) async fn check_caller(&self, caller: &Caller) -> Result<()> {
         let holders = &self.requests.holders;
-        if !self.leases.alive() && holders.includes(self.locks.holders(), caller).await {
+        if self.sessions.may_have_lost_bucket()
+            || (!self.leases.alive() && holders.includes(self.locks.holders(), caller).await)
+        {
             self.timeouts.run_bounded(self.confirm_session()).await?;
         }
-        if !holders.includes(holders.lost(), caller).await {
+        if !self.sessions.has_lost_bucket() && !holders.includes(holders.lost(), caller).await {
             return Ok(());
         }
         // The caller may just have closed the file, and the kernel reports the end of a `flock` only afterwards.

@@ -81,12 +81,9 @@ impl Epochs {
         });
         self.settings.ledger = self.settings.ledger.begin_epoch();
         let vfs = Vfs::start(client, self.settings.clone(), self.disk_cache.clone(), mask).await?;
-        if let Err(error) = vfs.set_root(&self.subdir).await {
+        if let Err(error) = self.enter_root(&vfs).await {
             vfs.shutdown().await;
-            return Err(MountError::Root {
-                path: self.subdir.clone(),
-                error: Box::new(error),
-            });
+            return Err(error);
         }
         self.newest = self.newest.max(Some(epoch));
         self.settings.ledger.put(Kind::Tree, 0, || TreeRecord {
@@ -96,6 +93,18 @@ impl Epochs {
             root: vfs.nodes().root,
         });
         Ok(vfs)
+    }
+
+    async fn enter_root(&self, vfs: &Vfs) -> Result<(), MountError> {
+        let refused = |error| MountError::Root {
+            path: self.subdir.clone(),
+            error: Box::new(error),
+        };
+        vfs.set_root(&self.subdir).await.map_err(refused)?;
+        if self.settings.is_exclusive && !vfs.lock_root().await? {
+            return Err(MountError::Locked(self.subdir.trim_matches('/').to_owned()));
+        }
+        Ok(())
     }
 
     /// Continues the [`Vfs`] of the last server, unless the namespace was restored since.

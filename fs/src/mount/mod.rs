@@ -147,6 +147,9 @@ pub enum MountError {
         /// The error of its lookup.
         error: Box<FsError>,
     },
+    /// Another exclusive mount has the bucket.
+    #[error("another host has mounted {0} exclusively: unmount it there first")]
+    Locked(String),
     /// There is nothing to remount.
     #[error("no Ozone filesystem is mounted at {}: omit the option remount", .0.display())]
     NotMounted(PathBuf),
@@ -306,6 +309,7 @@ fn settings(path: &Path, options: &MountOptions, ledger: Ledger) -> Settings {
         direct_io: options.direct_io,
         kernel_clears_writes: Release::running().clears_cached_writes(),
         read_only_snapshots: options.read_only_snapshots,
+        is_exclusive: options.is_exclusive,
         ledger,
     }
 }

@@ -82,6 +82,8 @@ pub struct MountOptions {
     /// Whether a guard will hold the [descriptors](crate::MountedFs::descriptors), from which another server can
     /// [take over](crate::take_over).
     pub has_guard: bool,
+    /// Whether the mount locks its root, which must be a bucket, against all other mounts with this option.
+    pub is_exclusive: bool,
 }
 
 impl Default for MountOptions {
@@ -118,6 +120,7 @@ impl Default for MountOptions {
             metrics: None,
             reaper: None,
             has_guard: false,
+            is_exclusive: false,
         }
     }
 }

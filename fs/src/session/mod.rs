@@ -1,5 +1,6 @@
 //! The session with the OM, the requests that use it, and the state that ends with it.
 
+mod bucket_lock;
 pub(crate) mod callers;
 pub(crate) mod eviction;
 pub(crate) mod lock_holders;

@@ -73,7 +73,8 @@ impl Requests {
     /// session of that lock: the OM would accept the change under the next session.
     pub(crate) async fn refuse_lost_holder(&self, caller: &Caller) -> Result<()> {
         let lost = self.holders.lost();
-        match !lost.is_empty() && self.holders.includes(lost, caller).await {
+        let is_holder = !lost.is_empty() && self.holders.includes(lost, caller).await;
+        match is_holder || self.sessions.has_lost_bucket() {
             true => Err(Errno::EIO.into()),
             false => Ok(()),
         }

@@ -1,7 +1,7 @@
 //! The mount's session with the OM. After an eviction the mount resumes it under a new id and announces its open files.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ozone_client::data::Data;
@@ -14,6 +14,7 @@ use crate::cache::inode::Inode;
 use crate::counts;
 use crate::errno::Result;
 use crate::ledger::{Kind, Ledger};
+use crate::session::bucket_lock::BucketLock;
 use crate::session::eviction::Eviction;
 
 /// Timeout of a check whether the session still exists.
@@ -65,6 +66,8 @@ pub(crate) struct Sessions {
     /// The id of the current session, shared with the namespace clients.
     number: Arc<AtomicU64>,
     renewing: tokio::sync::Mutex<()>,
+    /// Set for an exclusive mount.
+    bucket_lock: OnceLock<BucketLock>,
     ledger: Ledger,
 }
 
@@ -94,6 +97,7 @@ impl Sessions {
             number,
             current: RwLock::new(session),
             renewing: tokio::sync::Mutex::default(),
+            bucket_lock: OnceLock::new(),
             ledger,
         })
     }
@@ -128,8 +132,51 @@ impl Sessions {
         self.current().close().await;
     }
 
-    /// Returns the session, after replacing it if it has expired.
+    /// Makes a new mount exclusive. Returns false if another one has the [`BucketLock`].
+    pub(crate) async fn lock_bucket(&self, bucket: u64) -> Result<bool> {
+        let lock = BucketLock::new(bucket, &self.client, self.ledger.clone());
+        let is_granted = lock.take(&self.namespace, self.current().id()).await?;
+        Ok(is_granted && self.bucket_lock.set(lock).is_ok())
+    }
+
+    /// Continues the [`BucketLock`] of the last server.
+    pub(crate) fn inherit_bucket_lock(&self, bucket: u64) {
+        self.bucket_lock
+            .get_or_init(|| BucketLock::new(bucket, &self.client, self.ledger.clone()));
+    }
+
+    /// Whether the mount is exclusive, and does not know that it still has its lock.
+    pub(crate) fn may_have_lost_bucket(&self) -> bool {
+        // A live lease proves that the session has not expired.
+        self.bucket_lock.get().is_some_and(|lock| {
+            !(self.eviction.leases.alive() && lock.is_held_by(self.number.load(Ordering::Acquire)))
+        })
+    }
+
+    /// Whether the mount is exclusive, and must make no further change.
+    pub(crate) fn has_lost_bucket(&self) -> bool {
+        self.bucket_lock.get().is_some_and(BucketLock::is_lost)
+    }
+
+    /// Returns the session, after replacing it if it has expired. An exclusive mount then has its lock, or has lost it.
     pub(crate) async fn ensure_open(&self) -> Result<Arc<Session>> {
+        loop {
+            let session = self.replace_if_expired().await?;
+            let is_due = |it: &&BucketLock| !it.is_held_by(session.id()) && !it.is_lost();
+            let Some(lock) = self.bucket_lock.get().filter(is_due) else {
+                return Ok(session);
+            };
+            match lock.take(&self.namespace, session.id()).await {
+                Ok(true) => {}
+                Ok(false) => lock.lose(&"another mount took it after the session had ended"),
+                Err(ClientError::SessionExpired) => session.probe().await,
+                Err(error) if error.is_transient() => return Err(error.into()),
+                Err(error) => lock.lose(&error),
+            }
+        }
+    }
+
+    async fn replace_if_expired(&self) -> Result<Arc<Session>> {
         let session = self.current();
         if session.lost() && session.check().is_ok() {
             self.probe().await;

@@ -77,6 +77,7 @@ impl Fixture {
             direct_io: false,
             kernel_clears_writes: false,
             read_only_snapshots: false,
+            is_exclusive: false,
             ledger,
         };
         let clock = Arc::new(ManualClock::new(1));

@@ -31,6 +31,11 @@ impl Vfs {
             .await
     }
 
+    /// Locks the bucket at the root of a new mount. Returns false if another mount has locked it.
+    pub(crate) async fn lock_root(&self) -> Result<bool> {
+        self.sessions.lock_bucket(self.nodes().root).await
+    }
+
     /// See [`crate::locks::LockManager::may_have_lost_locks`].
     pub(crate) fn may_have_lost_locks(&self) -> bool {
         self.lock_manager.may_have_lost_locks()

@@ -19,6 +19,8 @@ const MOUNT_OPTIONS: &str = "ro rw exec noexec nosuid nodev rights hard sync dir
 pub(crate) struct Access {
     /// For `ozone mount`. They end with `ro` if the access mode allows no writer.
     pub(crate) options: Vec<String>,
+    /// Whether only one node may mount the volume.
+    pub(crate) is_exclusive: bool,
     /// The pod's `fsGroup`.
     pub(crate) group: Option<u32>,
 }
@@ -44,7 +46,8 @@ impl Access {
             }
             options.push(option.to_owned());
         }
-        match capability.access_mode.unwrap_or_default().mode() {
+        let mode = capability.access_mode.unwrap_or_default().mode();
+        match mode {
             Mode::SingleNodeWriter | Mode::MultiNodeMultiWriter => {}
             Mode::SingleNodeReaderOnly | Mode::MultiNodeReaderOnly => options.push("ro".into()),
             Mode::Unknown => {
@@ -61,7 +64,11 @@ impl Access {
             (_, Ok(gid)) => Some(gid),
             (text, Err(_)) => return invalid(format!("the fsGroup {text:?} must be a number")),
         };
-        Ok(Self { options, group })
+        Ok(Self {
+            options,
+            is_exclusive: mode == Mode::SingleNodeWriter,
+            group,
+        })
     }
 
     pub(crate) fn is_read_only(&self) -> bool {

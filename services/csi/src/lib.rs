@@ -16,4 +16,4 @@ pub mod wire;
 
 pub use controller::serve_controller;
 pub use error::CsiError;
-pub use node::{MountCommand, NodeOptions, probe, serve_node};
+pub use node::{LOCKED_EXIT_CODE, MountCommand, NodeOptions, probe, serve_node};

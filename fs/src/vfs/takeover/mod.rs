@@ -100,6 +100,9 @@ impl Vfs {
         let (began, ledger) = (Instant::now(), settings.ledger.clone());
         let named = HashSet::from_iter(calls::settle(&client, &ledger).await);
         let (base, due) = Self::connect(client, settings, disk_cache.as_ref()).await?;
+        if base.settings.is_exclusive {
+            base.sessions.inherit_bucket_lock(root);
+        }
         let inherited = base.inodes.restore();
         let drafts = restore_files(&base, &named);
         let is_open = |handle| {

@@ -84,7 +84,8 @@ impl BatchSender {
             }
         };
         let mut state = self.catch_up.lock().await;
-        let session = session.filter(|_| self.queue.may_send_late());
+        let session =
+            session.filter(|_| self.queue.may_send_late() && !self.sessions.has_lost_bucket());
         let admitted = match session {
             Some(_) => parts.iter().take_while(|it| state.admits(it)).count(),
             None => 0,

@@ -37,7 +37,7 @@ use crate::wire::{
     StatsRequest, StatsResponse, UnpublishRequest, UnstageRequest, VolumeUsage,
 };
 
-pub use self::process::MountCommand;
+pub use self::process::{LOCKED_EXIT_CODE, MountCommand};
 
 /// The settings of the node plugin.
 #[derive(Debug)]
@@ -109,9 +109,11 @@ impl Plugin {
             volume: id.to_string(),
             path: path.clone(),
             options: access.options,
+            is_exclusive: Some(access.is_exclusive),
         };
         match self.mounts.at(&path) {
-            Some(staged) if staged == wanted => {}
+            // Publishing compares the access modes.
+            Some(staged) if staged.volume == wanted.volume && staged.options == wanted.options => {}
             Some(staged) => {
                 return Err(CsiError::Conflict(format!(
                     "{} has {} with the options {:?}: stop its pods on this node first",
@@ -173,7 +175,8 @@ impl Plugin {
             )));
         };
         // The kubelet stages a handle once, even if several PersistentVolumes have it.
-        if !access.fits(&staged.options, request.readonly) {
+        let lacks_lock = access.is_exclusive && staged.is_exclusive == Some(false);
+        if lacks_lock || !access.fits(&staged.options, request.readonly) {
             return Err(CsiError::Refused(format!(
                 "this node has mounted {id} with the options {:?}: give all its PersistentVolumes the same mountOptions and accessModes",
                 staged.options

@@ -24,6 +24,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Pacing: the first and the longest pause before a process is started again.
 const RESTART_PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(10));
 
+/// The exit code of `ozone mount --exclusive` if another mount has the lock on its bucket. It is `EX_TEMPFAIL`.
+pub const LOCKED_EXIT_CODE: u8 = 75;
+
 /// The parts of the command line of `ozone mount` that all volumes share.
 #[derive(Debug)]
 pub struct MountCommand {
@@ -46,6 +49,9 @@ pub(super) struct Staged {
     pub(super) volume: String,
     pub(super) path: PathBuf,
     pub(super) options: Vec<String>,
+    /// Whether the mount locks its bucket. It is none of the `options`, which release 0.6.0 would refuse after a rollback.
+    /// The mounts of that release have `None`, and serve all pods without a lock until they are staged again.
+    pub(super) is_exclusive: Option<bool>,
 }
 
 /// A request to [`Process::supervise`].
@@ -83,13 +89,20 @@ impl Process {
             if table.is_ok_and(|it| it.at(&self.staged.path).is_some()) {
                 return Ok(());
             }
-            if let Ok(status) = exit {
-                return Err(CsiError::Failed(format!(
-                    "`ozone mount` of {} has ended ({}): the log of the node plugin has the reason",
-                    self.staged.volume,
+            let Ok(status) = exit else { continue };
+            let volume = &self.staged.volume;
+            return Err(match &status {
+                Ok(status) if status.code() == Some(LOCKED_EXIT_CODE.into()) => {
+                    CsiError::Refused(format!(
+                        "{volume} is ReadWriteOnce, and another node has mounted it: stop its pods there, or use \
+                         ReadWriteMany. `ozone client list` names that node, and the lock of a dead one ends with its session"
+                    ))
+                }
+                _ => CsiError::Failed(format!(
+                    "`ozone mount` of {volume} has ended ({}): the log of the node plugin has the reason",
                     describe(&status)
-                )));
-            }
+                )),
+            });
         }
     }
 
@@ -143,6 +156,7 @@ impl Process {
         for option in &staged.options {
             command.arg("-o").arg(option);
         }
+        command.args((staged.is_exclusive == Some(true)).then_some("--exclusive"));
         // A snapshot of root in a pod would hold data beyond the quota, and block the deletion of the volume.
         command.args(["-o", "snapshots=ro"]);
         // In a group of its own, the process gets each signal once, from the plugin.

@@ -61,19 +61,24 @@ impl Listener {
     }
 
     pub(crate) fn node(cluster: &Cluster) -> Self {
+        Self::node_named(cluster, "node")
+    }
+
+    /// All nodes share one descriptor store.
+    pub(crate) fn node_named(cluster: &Cluster, name: &str) -> Self {
         let store = cluster.scratch().join("store.sock");
         let line = format!(
-            "csi node node.sock --name one --state-dir ./state --descriptor-store {}",
+            "csi node {name}.sock --name {name} --state-dir ./{name}.state --descriptor-store {}",
             store.display()
         );
-        Self::start(cluster, "node.sock", &line)
+        Self::start(cluster, &format!("{name}.sock"), &line)
     }
 
     pub(crate) fn address(&self) -> String {
         format!("unix://{}", self.socket.display())
     }
 
-    fn stop(&mut self, signal: Signal) {
+    pub(crate) fn stop(&mut self, signal: Signal) {
         kill(Pid::from_raw(self.child.id().cast_signed()), signal).unwrap();
         let status = self.child.wait().unwrap();
         assert_eq!(status.success(), signal == Signal::SIGTERM, "{status}");
@@ -142,7 +147,7 @@ fn at_least(required_bytes: i64) -> Option<CapacityRange> {
     })
 }
 
-fn capability(group: &str) -> VolumeCapability {
+pub(crate) fn capability(group: &str) -> VolumeCapability {
     VolumeCapability {
         mount: Some(MountVolume {
             volume_mount_group: group.to_owned(),
@@ -168,7 +173,7 @@ pub(crate) fn write_durably(path: &Path, content: &[u8]) -> std::io::Result<()> 
     file.sync_all()
 }
 
-fn text(path: &Path) -> String {
+pub(crate) fn text(path: &Path) -> String {
     path.to_str().unwrap().to_owned()
 }
 
