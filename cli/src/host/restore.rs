@@ -25,6 +25,9 @@ pub(super) struct RestoreArgs {
     /// The backup of SCM or of the OM. Repeat it for both. Default: the newest.
     #[arg(long = "backup", value_name = "ID", requires = "place")]
     ids: Vec<String>,
+    /// Restores although a later backup in that place shows that keys, users, permissions or issuers were revoked since.
+    #[arg(long, requires = "place")]
+    undo_revocations: bool,
     /// Only checks the backups, and prints the plan.
     #[arg(long, requires = "place")]
     pub(super) dry_run: bool,
@@ -100,7 +103,10 @@ impl RestoreArgs {
                 "there is no backup of an {service}: {remedy}"
             );
             // The restore itself prints the remarks.
-            location.select(&service, id, cluster.as_deref(), &|_| ())?;
+            let (_, backup) = location.select(&service, id, cluster.as_deref(), &|_| ())?;
+            if !self.undo_revocations {
+                backup.check_revocations()?;
+            }
         }
         Ok(())
     }
@@ -124,6 +130,7 @@ impl RestoreArgs {
             command
                 .args(["admin", "backup", "restore", &service, "--from", place])
                 .args(id)
+                .args(self.undo_revocations.then_some("--undo-revocations"))
                 .stderr(std::io::stderr());
             let output = command.output()?;
             ensure!(

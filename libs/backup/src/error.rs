@@ -30,6 +30,10 @@ pub enum BackupError {
     /// The member is cut off from its group, or its replica is damaged.
     #[error("this member has no current state to back up: {0}")]
     NotCurrent(String),
+    #[error("the previous copy has not finished: check the data disks of this host")]
+    CopyStalled,
+    #[error("cannot read the database of a backup: {0}")]
+    Database(#[from] ozone_kv::KvError),
     #[error("cannot encrypt: the system has no random numbers")]
     Encryption,
     #[error("the server is stopping")]

@@ -4,6 +4,7 @@
 //! member writes. [`Backups`] takes the backups of a running member, and [`Restore`] puts one back into a stopped one.
 
 mod cipher;
+mod copies;
 mod epoch_request;
 mod error;
 mod member;
@@ -19,6 +20,6 @@ pub use error::{BackupError, Result};
 pub use member::{Backups, Member, Schedule, State};
 pub use repository::{Location, Repository};
 pub use restore::Restore;
-pub use series::{Backup, Series};
+pub use series::{Backup, Inspection, Series};
 pub use service::{Admission, serve};
 pub use source::ServerDirs;

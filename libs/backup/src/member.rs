@@ -8,6 +8,7 @@ use ozone_common::clock::Clock;
 use ozone_common::supervisor;
 use ozone_common::worker::{Next, WorkError, Worker};
 use ozone_config::Config;
+use ozone_kv::TableSpec;
 use ozone_macros::boxed_async;
 use ozone_proto::backup::{BackupInfo, BackupReport, Coverage, Losses, Reason};
 use ozone_raft::{Checkpoint, DISK_RESERVE, Group, RaftError};
@@ -16,10 +17,11 @@ use tokio::sync::OwnedMutexGuard;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use crate::copies::Copies;
 use crate::error::{BackupError, Result, at};
 use crate::repository::{Location, Repository};
-use crate::series::Series;
-use crate::source::{Keys, ServerDirs, SourceFile, total_bytes};
+use crate::series::{Inspection, Series};
+use crate::source::{Keys, ServerDirs, total_bytes};
 
 /// The age of a member at its first backup, and the time for a backup that is due at a start. At most one interval.
 const GRACE: Duration = Duration::from_secs(600);
@@ -43,6 +45,8 @@ pub struct State {
     pub losses: Losses,
     /// The stored keys of encryption at rest. A backup with others may need a master key that has been retired.
     pub wrapped_keys: Vec<String>,
+    /// The index of the last command that has revoked someone's access, or 0. A restore should not undo it.
+    pub revoked_index: u64,
 }
 
 /// The server that is backed up.
@@ -54,6 +58,8 @@ pub struct Member {
     /// When it was formatted, in ms since the epoch.
     pub created_ms: u64,
     pub dirs: ServerDirs,
+    /// The tables of its database.
+    pub tables: &'static [TableSpec],
     pub group: Arc<Group>,
     /// May block.
     pub state: Box<dyn Fn() -> State + Send + Sync>,
@@ -73,6 +79,7 @@ struct Status {
 pub struct Backups {
     member: Member,
     location: Location,
+    copies: Arc<Copies>,
     is_enabled: bool,
     interval: Duration,
     keep: u64,
@@ -93,8 +100,15 @@ impl Backups {
         clock: Arc<dyn Clock>,
         stop: CancellationToken,
     ) -> Result<Arc<Self>> {
+        let location = Location::configured(config, &member.dirs)?;
         Ok(Arc::new(Self {
-            location: Location::configured(config, &member.dirs)?,
+            copies: Copies::new(
+                location.clone(),
+                member.dirs.clone(),
+                member.id,
+                stop.clone(),
+            ),
+            location,
             is_enabled: config.get_bool("ozone.backup.enabled")?,
             interval: config.get_duration("ozone.backup.interval")?,
             keep: config.get_int("ozone.backup.keep")?,
@@ -174,6 +188,7 @@ impl Backups {
                 end_index: (this.member.state)().index.unwrap_or(index) + 1,
                 losses: Some(state.losses),
                 members,
+                revoked_index: state.revoked_index,
                 keys_digest: keys.digest(&state.wrapped_keys),
                 ..info
             };
@@ -275,7 +290,15 @@ impl Backups {
         let turn = self.turn.clone().lock_owned().await;
         self.run(turn, move |this| {
             let (_, series) = this.open(0)?;
-            let verified = series.verify(&id, &|_| ())?;
+            let inspection = Inspection {
+                tables: this.member.tables,
+                scratch: this.member.dirs.db.with_extension("verifying"),
+            };
+            let verified = series.verify(&id, &inspection, &|_| ())?;
+            if verified.iter().any(|it| !it.info.damage.is_empty()) {
+                // The live database may have the same corruption, and would pass it on to each further backup.
+                this.member.group.request_scrub();
+            }
             series.mark_corrupt(&verified)?;
             this.refresh(&series)?;
             Ok(verified.into_iter().map(|backup| backup.info).collect())
@@ -327,7 +350,7 @@ impl Backups {
             .collect();
         let pruned = pruned
             .and_then(|()| repository.prune_former(&info.cluster_id, &info.service, &members));
-        let copied = self.copy_to_data_disk(&info, &files);
+        let copied = self.copies.update(members.len() == 1, info.clone(), files);
         self.refresh(&series)?;
         let pruned = pruned.map_err(|error| format!("cannot delete old backups: {error}"));
         let copied = copied.map_err(|error| format!("no data disk takes a copy: {error}"));
@@ -338,31 +361,6 @@ impl Backups {
             "backup complete"
         );
         Ok(info)
-    }
-
-    /// Keeps the backup on one data disk too, as long as no other member has the database. Fails if none of them takes it.
-    fn copy_to_data_disk(&self, info: &BackupInfo, files: &[SourceFile]) -> Result<()> {
-        // Only a key that `ozone init` has shown to the operator can open the copy after the loss of this disk.
-        let key_file = self.location.key_file_of_copies();
-        if !key_file.is_some_and(|it| it.exists()) {
-            return Ok(());
-        }
-        let (mut is_needed, mut outcome) = (self.peers().is_empty(), Ok(()));
-        for place in self.location.on_data_disks(&self.member.dirs) {
-            let repository = place.open_with(2 * DISK_RESERVE, self.stop.clone())?;
-            let series = repository.series_of(self.member.service, self.member.id);
-            if is_needed {
-                let added = series.add(info.clone(), files);
-                is_needed = added.is_err();
-                let pruned = series.prune(1).and_then(|()| {
-                    repository.prune_former(&info.cluster_id, &info.service, &[self.member.id])
-                });
-                outcome = added.and(pruned);
-            } else if let Err(error) = series.remove() {
-                tracing::warn!(%place, %error, "cannot delete an outdated copy of the backups");
-            }
-        }
-        outcome
     }
 
     fn refresh(&self, series: &Series) -> Result<Vec<BackupInfo>> {

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ozone_config::Config;
+use ozone_config::{Config, ConfigSources, Source};
 use ozone_disk::data_dir::{is_formatted, pool};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -62,28 +62,39 @@ impl Location {
     }
 
     /// Returns the places for a copy of the backups, if these share the filesystem of the database: one on each data disk
-    /// of this host that does not. They are encrypted, because data disks leave the host when they are replaced. Blocks.
-    pub fn on_data_disks(&self, dirs: &ServerDirs) -> Vec<Self> {
-        let Place::Local(dir) = &self.place else {
-            return Vec::new();
-        };
+    /// of this host that does not. They are encrypted, because data disks leave the host when they are replaced. Blocks,
+    /// and looks at a disk only when the caller asks for the next place.
+    pub fn on_data_disks(&self, dirs: &ServerDirs) -> impl Iterator<Item = Self> {
         let own = pool(&dirs.db).ok();
-        if pool(dir).ok() != own {
-            return Vec::new();
-        }
-        // A host may have no datanode.
-        let disks = self.config.get_dirs(DISKS).unwrap_or_default().into_iter();
-        let apart = disks.filter(|it| is_formatted(it) && pool(it).ok() != own);
-        let on_disk = |disk: PathBuf| Self {
+        let disks = match &self.place {
+            Place::Local(dir) if pool(dir).ok() == own => self.data_disks(),
+            _ => Vec::new(),
+        };
+        let apart = disks
+            .into_iter()
+            .filter(move |it| is_formatted(it) && pool(it).ok() != own);
+        apart.map(|disk| Self {
             place: Place::Local(disk.join("backups")),
             key_file: self.key_file_of_copies(),
             config: self.config.clone(),
+        })
+    }
+
+    /// Reads the site file again, because `ozone disk` changes the disks and restarts only the datanode.
+    fn data_disks(&self) -> Vec<PathBuf> {
+        let present = match self.config.source(DISKS) {
+            Source::File(site) => {
+                Config::load(&ConfigSources::of_process(Some(site.clone()), Vec::new())).ok()
+            }
+            _ => None,
         };
-        apart.map(on_disk).collect()
+        // A host may have no datanode.
+        let disks = present.as_ref().unwrap_or(&self.config).get_dirs(DISKS);
+        disks.unwrap_or_default()
     }
 
     /// Returns the file with the key of [those copies](Self::on_data_disks). It may not exist.
-    pub(crate) fn key_file_of_copies(&self) -> Option<PathBuf> {
+    pub fn key_file_of_copies(&self) -> Option<PathBuf> {
         let Place::Local(dir) = &self.place else {
             return None;
         };
@@ -134,10 +145,11 @@ impl Location {
         cluster: Option<&str>,
         note: &dyn Fn(String),
     ) -> Result<(Series, Backup)> {
-        let mut found = Vec::new();
+        let (mut found, mut all) = (Vec::new(), Vec::new());
         for series in self.open()?.all_series()? {
             for backup in series.list()? {
                 let info = &backup.info;
+                all.push(info.clone());
                 if info.service != service || id.is_some_and(|id| id != info.id) {
                     continue;
                 }
@@ -154,7 +166,7 @@ impl Location {
             }
         }
         found.sort_by_key(|(_, backup)| backup.recency());
-        let Some((series, newest)) = found.pop() else {
+        let Some((series, mut newest)) = found.pop() else {
             return Err(BackupError::Invalid(format!(
                 "{self} has no such backup that is usable: see `ozone admin backup list --from PLACE`"
             )));
@@ -174,6 +186,7 @@ impl Location {
             ));
         }
         series.check_layout(&newest)?;
+        newest.compare_revocations(&all);
         Ok((series, newest))
     }
 

@@ -29,6 +29,7 @@ pub(super) fn schedule(
         cluster_id: version.cluster_id.clone(),
         created_ms: version.c_time,
         dirs: StorageDirs::from_config(config)?.backed_up(),
+        tables: crate::tables::ALL,
         group: replica.group.clone(),
         state: Box::new(move || {
             let totals = state
@@ -56,6 +57,7 @@ pub(super) fn schedule(
                     epoch: position.epoch,
                 },
                 wrapped_keys: keys.chain(revoked.map(|it| it.to_string())).collect(),
+                revoked_index: revoked.unwrap_or(0),
             }
         }),
     };

@@ -9,7 +9,7 @@ use anyhow::{Result, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use ozone_backup::Location;
+use ozone_backup::{Inspection, Location};
 use ozone_common::clock::{Clock, SystemClock};
 use ozone_common::report;
 use ozone_common::units::{rounded_duration, rounded_size};
@@ -139,7 +139,15 @@ fn read(location: &Location, action: &Action) -> Result<(Vec<BackupInfo>, Vec<Ba
         known.extend(backups.iter().map(|it| losses::anticipate(it.info.clone())));
         if let Action::Verify(id) = action {
             let bar = ozone_shell::progress_bar(backups.iter().map(|it| it.info.bytes).sum());
-            backups = series.verify(id, &|bytes| bar.inc(bytes))?;
+            let dir = tempfile::tempdir()?;
+            let inspection = Inspection {
+                tables: match series.service() {
+                    "scm" => ozone_scm::TABLES,
+                    _ => ozone_om::tables::ALL,
+                },
+                scratch: dir.path().join("databases"),
+            };
+            backups = series.verify(id, &inspection, &|bytes| bar.inc(bytes))?;
         }
         selected.extend(backups.into_iter().map(|backup| backup.info));
     }

@@ -25,6 +25,9 @@ pub(crate) struct RestoreArgs {
     /// The directory of `ozone up`, whose first OM or SCM is restored.
     #[arg(long)]
     dir: Option<PathBuf>,
+    /// Restores although a later backup in that place shows that keys, users, permissions or issuers were revoked since.
+    #[arg(long)]
+    undo_revocations: bool,
     /// Prints the plan, and changes nothing.
     #[arg(long)]
     dry_run: bool,
@@ -58,6 +61,9 @@ pub(super) fn run(args: &RestoreArgs, config: Config) -> Result<()> {
         own_cluster.as_deref(),
         &|note| report!("{note}"),
     )?;
+    if !args.undo_revocations {
+        backup.check_revocations()?;
+    }
     let (info, name) = (backup.info.clone(), service.to_uppercase());
     let stopped = || {
         let cluster = Some(info.cluster_id.as_str());

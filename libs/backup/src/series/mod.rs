@@ -2,12 +2,15 @@
 //!
 //! Invariant: a manifest is written after its chunks and deleted before them, so a crash leaves only unused chunks.
 
+mod databases;
 mod read;
 #[cfg(test)]
 mod tests;
 mod write;
 
+use std::cmp::Ordering;
 use std::collections::HashSet;
+use std::path::Path;
 use std::sync::Arc;
 
 use ozone_disk::TMP_SUFFIX;
@@ -15,6 +18,7 @@ use ozone_proto::backup::{BackupFile, BackupInfo, Manifest};
 use prost::Message;
 use tokio_util::sync::CancellationToken;
 
+pub use self::databases::Inspection;
 use crate::cipher::Cipher;
 use crate::error::{BackupError, Result};
 use crate::store::Store;
@@ -34,6 +38,8 @@ pub struct Backup {
     files: Vec<BackupFile>,
     /// The chunks that have just failed a verification.
     corrupt: Vec<String>,
+    /// The id of a later backup with a revocation that this one lacks. Only [`Location::select`](crate::Location::select) sets it.
+    revoked_in: Option<String>,
 }
 
 impl Backup {
@@ -53,15 +59,49 @@ impl Backup {
         (self.info.epoch, self.info.index, self.info.created_ms)
     }
 
+    /// Looks for a later revocation among `all` backups of a place, including the damaged ones.
+    pub(crate) fn compare_revocations(&mut self, all: &[BackupInfo]) {
+        let own = &self.info;
+        let has_later = |other: &&BackupInfo| {
+            let is_later = match other.epoch.cmp(&own.epoch) {
+                Ordering::Less => false,
+                Ordering::Equal => other.revoked_index > own.index,
+                // The indexes of two epochs have no order.
+                Ordering::Greater => ![0, own.revoked_index].contains(&other.revoked_index),
+            };
+            is_later && (&other.service, &other.cluster_id) == (&own.service, &own.cluster_id)
+        };
+        let newest = all.iter().filter(has_later);
+        let newest = newest.max_by_key(|it| (it.epoch, it.index));
+        self.revoked_in = newest.map(|it| it.id.clone());
+    }
+
+    /// Refuses a selected backup whose restore is known to give someone a revoked access back.
+    pub fn check_revocations(&self) -> Result<()> {
+        let Some(later) = &self.revoked_in else {
+            return Ok(());
+        };
+        Err(BackupError::Invalid(format!(
+            "backup {} lacks revocations that backup {later} has, so deleted access keys, disabled users or removed \
+             permissions, issuers or webhooks would work again: restore that backup, or add --undo-revocations and repeat \
+             them from the audit log before clients reconnect",
+            self.info.id
+        )))
+    }
+
     fn chunks(&self) -> impl Iterator<Item = &String> {
         self.files.iter().flat_map(|file| &file.chunks)
     }
 
     /// Whether it has a file below `folder`.
     pub(crate) fn has_folder(&self, folder: &str) -> bool {
-        self.files
-            .iter()
-            .any(|file| std::path::Path::new(&file.name).starts_with(folder))
+        self.files_in(folder).next().is_some()
+    }
+
+    /// Returns the files below `folder`, with their paths in it.
+    fn files_in(&self, folder: &str) -> impl Iterator<Item = (&Path, &BackupFile)> {
+        let files = self.files.iter();
+        files.filter_map(move |it| Some((Path::new(&it.name).strip_prefix(folder).ok()?, it)))
     }
 }
 
@@ -87,6 +127,11 @@ impl Series {
             cipher,
             stop,
         }
+    }
+
+    /// Returns `om` or `scm`.
+    pub fn service(&self) -> &str {
+        self.name.split('_').next().unwrap_or_default()
     }
 
     /// Returns the backups, oldest first, with the damage that shows without reading chunks.
@@ -125,7 +170,7 @@ impl Series {
             .and_then(|bytes| Manifest::decode(&bytes[..]).ok())
             .unwrap_or_default();
         let info = manifest.info.unwrap_or_else(|| BackupInfo {
-            service: self.name.split('_').next().unwrap_or_default().to_owned(),
+            service: self.service().to_owned(),
             damage: self.damaged(MANIFESTS, &id).to_string(),
             id,
             ..BackupInfo::default()
@@ -135,6 +180,7 @@ impl Series {
             sequence: manifest.sequence,
             files: manifest.files,
             corrupt: Vec::new(),
+            revoked_in: None,
         })
     }
 

@@ -6,24 +6,32 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Component, Path, PathBuf};
 
+use bytes::Bytes;
 use ozone_disk::version_file::{FILE_NAME, VersionFile};
 use ozone_disk::{Disk, RealDisk, link_or_copy};
 use ozone_proto::backup::BackupFile;
 
-use super::{Backup, CHUNKS, CORRUPT, MANIFESTS, Series};
+use super::{Backup, CHUNKS, CORRUPT, Inspection, MANIFESTS, Series};
 use crate::error::{BackupError, Result, at};
 use crate::source::VERSION;
 use crate::store::create_private_dir;
 
 impl Series {
-    /// Reads all chunks of the backup `id`, or of all backups if it is empty. Returns these backups with their damage.
-    pub fn verify(&self, id: &str, progress: &dyn Fn(u64)) -> Result<Vec<Backup>> {
+    /// Reads all chunks and rows of the backup `id`, or of all backups if it is empty. Returns these backups with their damage.
+    pub fn verify(
+        &self,
+        id: &str,
+        inspection: &Inspection,
+        progress: &dyn Fn(u64),
+    ) -> Result<Vec<Backup>> {
         let mut backups = self.list()?;
         backups.retain(|backup| id.is_empty() || backup.info.id == id);
+        let intact = self.check_databases(&mut backups, inspection, progress)?;
         let mut bad = HashSet::new();
         for chunk in backups
             .iter()
             .flat_map(Backup::chunks)
+            .filter(|chunk| !intact.contains(*chunk))
             .collect::<HashSet<_>>()
         {
             match self.get(CHUNKS, chunk)? {
@@ -87,12 +95,20 @@ impl Series {
         to: &Path,
         progress: &dyn Fn(u64),
     ) -> Result<()> {
-        let mut written = HashMap::<&[u8], PathBuf>::new();
+        self.extract_sharing(backup, folder, to, &mut HashMap::new(), progress)
+    }
+
+    /// Like [`extract`](Self::extract). `written` has the last path of each immutable file, by its fingerprint.
+    pub(super) fn extract_sharing(
+        &self,
+        backup: &Backup,
+        folder: &str,
+        to: &Path,
+        written: &mut HashMap<Bytes, PathBuf>,
+        progress: &dyn Fn(u64),
+    ) -> Result<()> {
         let mut dirs = HashSet::new();
-        for file in &backup.files {
-            let Ok(name) = Path::new(&file.name).strip_prefix(folder) else {
-                continue;
-            };
+        for (name, file) in backup.files_in(folder) {
             if name.file_name().is_none()
                 || !name
                     .components()
@@ -105,13 +121,13 @@ impl Series {
             if dirs.insert(dir.to_owned()) {
                 create_private_dir(dir)?;
             }
-            match written.get(&file.fingerprint[..]) {
-                Some(equal) if !file.fingerprint.is_empty() => {
-                    link_or_copy(&RealDisk, equal, &path).map_err(at(&path))?
-                }
-                _ => self.download(file, &path, progress)?,
+            match written.get(&file.fingerprint) {
+                Some(equal) => link_or_copy(&RealDisk, equal, &path).map_err(at(&path))?,
+                None => self.download(file, &path, progress)?,
             }
-            written.insert(&file.fingerprint[..], path);
+            if !file.fingerprint.is_empty() {
+                written.insert(file.fingerprint.clone(), path);
+            }
         }
         dirs.iter()
             .try_for_each(|dir| RealDisk.sync_dir(dir).map_err(at(dir)))

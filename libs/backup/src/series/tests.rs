@@ -3,6 +3,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use ozone_config::Config;
+use ozone_kv::{Batch, Db, DbOptions, TableSpec, WriteTarget};
 use ozone_proto::backup::Reason;
 use uuid::Uuid;
 
@@ -11,6 +12,8 @@ use super::*;
 use crate::Location;
 use crate::source::{Content, SourceFile};
 use crate::store::Directory;
+
+const TABLES: &[TableSpec] = &[TableSpec::lookup("rows")];
 
 struct Rig {
     dir: tempfile::TempDir,
@@ -68,6 +71,16 @@ impl Rig {
         )
     }
 
+    fn verify(&self, id: &str) -> Vec<Backup> {
+        let inspection = Inspection {
+            tables: TABLES,
+            scratch: self.dir.path().join("scratch"),
+        };
+        let verified = self.series.verify(id, &inspection, &|_| ()).unwrap();
+        assert!(!inspection.scratch.exists());
+        verified
+    }
+
     fn extract_newest(&self, to: &str) -> Result<PathBuf> {
         let (to, newest) = (self.dir.path().join(to), self.series.list()?.pop().unwrap());
         self.series
@@ -113,7 +126,7 @@ fn backups_for_compaction_displace_no_others() {
             rig.series.prune(2).unwrap();
         }
     }
-    let kept = rig.series.verify("", &|_| ()).unwrap();
+    let kept = rig.verify("");
     let kept: Vec<_> = kept
         .iter()
         .map(|it| (&*it.info.id, &*it.info.damage))
@@ -198,12 +211,10 @@ fn an_exchanged_chunk_is_found_and_written_again() {
             rig.extract_newest("bad"),
             Err(BackupError::Damaged(_))
         ));
-        rig.series
-            .mark_corrupt(&rig.series.verify("1", &|_| ()).unwrap())
-            .unwrap();
+        rig.series.mark_corrupt(&rig.verify("1")).unwrap();
         assert_ne!(rig.series.list().unwrap()[0].info.damage, "");
         assert_eq!(rig.add("2", Reason::Manual, &files).added_bytes, 3);
-        assert_eq!(rig.series.verify("1", &|_| ()).unwrap()[0].info.damage, "");
+        assert_eq!(rig.verify("1")[0].info.damage, "");
     }
 }
 
@@ -228,4 +239,78 @@ fn a_local_store_leaves_its_reserve_free() {
         store.put("a/b", vec![1]),
         Err(BackupError::NoSpace { .. })
     ));
+}
+
+#[test]
+fn a_backup_of_a_corrupt_database_or_snapshot_fails_its_verification() {
+    let rig = Rig::new(true);
+    let path = rig.dir.path().join("live");
+    let (db, mut batch) = (
+        Db::open(&path, TABLES, DbOptions::without_wal()),
+        Batch::default(),
+    );
+    for n in 0..1000_u32 {
+        batch.put("rows", n.to_be_bytes().to_vec(), vec![7; 996]);
+    }
+    let (db, copy) = (db.unwrap(), rig.dir.path().join("copy"));
+    db.write(&batch, true).unwrap();
+    db.checkpoint(&copy).unwrap();
+    let files = |folder: &str, is_corrupt: bool| {
+        Vec::from_iter(fs::read_dir(&copy).unwrap().map(|entry| {
+            let entry = entry.unwrap();
+            let name = entry.file_name().into_string().unwrap();
+            let mut content = fs::read(entry.path()).unwrap();
+            if is_corrupt && name.ends_with(".sst") {
+                let middle = content.len() / 2;
+                content[middle] ^= 1;
+            }
+            rig.file(&format!("{folder}{name}"), &content)
+        }))
+    };
+    for (id, in_live, in_snapshot) in [
+        ("1", false, false),
+        ("2", true, false),
+        ("3", false, true),
+        ("4", false, false),
+    ] {
+        let mut all = files("", in_live);
+        all.extend(files("snapshot/", in_snapshot));
+        rig.add(id, Reason::Manual, &all);
+    }
+    let damage = Vec::from_iter(rig.verify("").into_iter().map(|it| it.info.damage));
+    assert_eq!([&damage[0], &damage[3]], ["", ""]);
+    for found in &damage[1..3] {
+        assert!(found.contains("database is corrupt"), "{found}");
+    }
+}
+
+#[test]
+fn a_restore_must_not_undo_a_revocation_that_another_backup_has() {
+    let info = |(epoch, index, revoked_index)| BackupInfo {
+        epoch,
+        index,
+        revoked_index,
+        ..BackupInfo::default()
+    };
+    for (own, other, is_refused) in [
+        ((1, 10, 5), (1, 20, 15), true),
+        ((1, 10, 5), (1, 20, 5), false),
+        // Release 0.6.0 has not recorded the revocation at index 5.
+        ((1, 10, 0), (1, 20, 5), false),
+        ((1, 10, 5), (2, 9, 8), true),
+        ((1, 10, 5), (2, 20, 5), false),
+        // An earlier restore has undone that one.
+        ((2, 10, 5), (1, 20, 15), false),
+    ] {
+        let rig = Rig::new(false);
+        let named = BackupInfo {
+            id: "own".to_owned(),
+            ..info(own)
+        };
+        rig.series.add(named, &[]).unwrap();
+        let mut backup = rig.series.list().unwrap().remove(0);
+        backup.compare_revocations(&[info(own), info(other)]);
+        let outcome = backup.check_revocations();
+        assert_eq!(outcome.is_err(), is_refused, "{own:?} {other:?}");
+    }
 }

@@ -53,7 +53,7 @@ fn a_subject_obtains_a_bounded_number_of_keys() {
 }
 
 #[test]
-fn a_removed_rule_returns_only_with_an_older_backup_and_a_warning() {
+fn a_removed_rule_returns_only_with_an_older_backup_and_an_option() {
     let mut options = options();
     options
         .properties
@@ -75,7 +75,16 @@ fn a_removed_rule_returns_only_with_an_older_backup_and_a_warning() {
         (Some(&*older), "after_older_restore"),
     ] {
         cluster.kill9(Daemon::Om);
-        let line = Vec::from_iter(["admin", "backup", "restore", "om"].into_iter().chain(id));
+        let mut line = Vec::from_iter(["admin", "backup", "restore", "om"].into_iter().chain(id));
+        if id.is_some() {
+            let refused = cluster.ozone(&line);
+            let error = String::from_utf8_lossy(&refused.stderr);
+            assert!(
+                !refused.status.success() && error.contains("lacks revocations"),
+                "{error}"
+            );
+            line.push("--undo-revocations");
+        }
         assert!(cluster.succeed(&line).contains("ozone issuer list"));
         cluster.start_one(Daemon::Om);
         step(&cluster, name);
