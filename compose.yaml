@@ -16,8 +16,6 @@ x-manager: &manager
     OZONE_SECRET_KEY: ${OZONE_SECRET_KEY:?see docs/operations/containers.md}
     OZONE_MANAGER_SECRET: ${OZONE_MANAGER_SECRET:?see docs/operations/containers.md}
     OZONE_CLIENT_SECRET: ${OZONE_CLIENT_SECRET:-}
-    # The certificates of the cluster do not name this machine, so the ports stay on its loopback address.
-    OZONE-SITE.XML_ozone.web.tls.enabled: "false"
   healthcheck:
     test: [CMD, ozone-ready]
     interval: 5s
@@ -33,20 +31,20 @@ services:
         PACKAGE: ${PACKAGE:-compiled}
     hostname: node1
     # On empty volumes, the managers wait for `docker compose exec node1 ozone host create`.
-    command: host run --address=node1 --managers=node1,node2,node3 --dir=/var/lib/ozone/host
+    command: host run --address=node1 --managers=node1,node2,node3 --dir=/var/lib/ozone/host --public-name=${OZONE_PUBLIC_NAME:-localhost}
     volumes: [node1:/var/lib/ozone]
     ports: ["127.0.0.1:9878:9878", "127.0.0.1:9888:9888"]
 
   node2:
     <<: *manager
     hostname: node2
-    command: host run --address=node2 --managers=node1,node2,node3 --dir=/var/lib/ozone/host
+    command: host run --address=node2 --managers=node1,node2,node3 --dir=/var/lib/ozone/host --public-name=${OZONE_PUBLIC_NAME:-localhost}
     volumes: [node2:/var/lib/ozone]
 
   node3:
     <<: *manager
     hostname: node3
-    command: host run --address=node3 --managers=node1,node2,node3 --dir=/var/lib/ozone/host
+    command: host run --address=node3 --managers=node1,node2,node3 --dir=/var/lib/ozone/host --public-name=${OZONE_PUBLIC_NAME:-localhost}
     volumes: [node3:/var/lib/ozone]
 
   mount:

@@ -12,7 +12,7 @@ cd "$(dirname "$0")/.."
 source scripts/steps.sh
 tools=${XDG_CACHE_HOME:-$HOME/.cache}/ozone-tools
 dir=$tools/container-sandbox
-readonly GUIDE=docs/operations/containers.md S3=http://127.0.0.1:9878 CONSOLE=http://127.0.0.1:9888
+readonly GUIDE=docs/operations/containers.md
 export PATH=$tools/compose/bin:$PATH:/usr/sbin CONTAINERS_CONF=$dir/state/containers.conf STORAGE_DRIVER=overlay \
   DOCKER_HOST=unix:///run/podman.sock
 
@@ -48,16 +48,23 @@ down() {
   scripts/sandbox.sh stop "$dir"
 }
 
+# Trusts the root certificate of the container $1, whose ports are published under the name $2.
+connect() {
+  podman exec "$1" cat /var/lib/ozone/conf/ca.crt >/run/ca.crt
+  export CURL_CA_BUNDLE=/run/ca.crt
+  S3=https://$2:9878 CONSOLE=https://$2:9888
+}
+
 # Stores an object with the key in the variables of AWS, which the console must accept too. Nothing works without it.
 check_ports() {
-  signed -X PUT $S3/work
+  signed -X PUT "$S3/work"
   content >/run/content
-  eventually signed -T /run/content $S3/work/file
-  has_content $S3/work/file || fail "S3 returns other data"
-  refuses 403 curl -fsS $S3/work/file
-  AWS_SECRET_ACCESS_KEY=another-secret refuses SignatureDoesNotMatch signed $S3/work/file
-  refuses 401 curl -fsS $CONSOLE/api/v1/volumes
-  eventually curl -fsS -u "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" -o /run/session $CONSOLE/api/v1/session
+  eventually signed -T /run/content "$S3/work/file"
+  has_content "$S3/work/file" || fail "S3 returns other data"
+  refuses 403 curl -fsS "$S3/work/file"
+  AWS_SECRET_ACCESS_KEY=another-secret refuses SignatureDoesNotMatch signed "$S3/work/file"
+  refuses 401 curl -fsS "$CONSOLE/api/v1/volumes"
+  eventually curl -fsS -u "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" -o /run/session "$CONSOLE/api/v1/session"
   grep -qF "\"$AWS_ACCESS_KEY_ID\"" /run/session
 }
 
@@ -66,6 +73,7 @@ single() {
   refuses OZONE_SECRET_KEY podman run --rm -e OZONE_ACCESS_KEY=admin ozone
   follow $GUIDE 'One container'
   eventually podman exec ozone ozone-ready
+  connect ozone 127.0.0.1
   check_ports
   equal "$(podman exec ozone id -u)" 10001
   podman exec ozone test -s /etc/ssl/certs/ca-certificates.crt
@@ -78,8 +86,8 @@ single() {
   local earlier=$AWS_SECRET_ACCESS_KEY
   follow $GUIDE 'One container'
   eventually podman exec ozone ozone-ready
-  eventually has_content $S3/work/file
-  AWS_SECRET_ACCESS_KEY=$earlier refuses SignatureDoesNotMatch signed $S3/work/file
+  eventually has_content "$S3/work/file"
+  AWS_SECRET_ACCESS_KEY=$earlier refuses SignatureDoesNotMatch signed "$S3/work/file"
   podman rm --force --volumes ozone
 }
 
@@ -106,6 +114,7 @@ compose() {
   follow containers.md 'Three managers with Compose'
   source .env
   AWS_ACCESS_KEY_ID=$OZONE_ACCESS_KEY AWS_SECRET_ACCESS_KEY=$OZONE_SECRET_KEY
+  connect ozone-node1-1 localhost
   check_ports
   mount_has_content() {
     [[ $(podman exec ozone-mount-1 cat /mnt/ozone/s3v/work/file | cksum) == "$(content | cksum)" ]]
@@ -114,7 +123,7 @@ compose() {
   eventually mount_has_content
   docker-compose --profile mount down
   docker compose --profile mount up --build --wait
-  eventually has_content $S3/work/file
+  eventually has_content "$S3/work/file"
   eventually mount_has_content
 
   # Lost volumes lead to no new cluster.

@@ -19,7 +19,7 @@ use super::account::Tier;
 use super::site::Host;
 use super::{block_on, files};
 
-const DIR: &str = "credentials";
+pub(super) const DIR: &str = "credentials";
 /// Holds the result of a token until the setup is complete.
 pub(super) const PENDING: &str = "credentials/pending";
 const CLUSTER_ID: &str = "credentials/cluster-id";

@@ -5,6 +5,7 @@
 mod account;
 mod agent;
 mod backup_key;
+mod confinement;
 mod control;
 pub(crate) mod credentials;
 pub(crate) mod discovery;

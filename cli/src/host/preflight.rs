@@ -89,6 +89,9 @@ pub(super) fn run(plan: &Plan) -> Result<()> {
 /// Creates the directory of the gateways and the console, and closes that of the servers to them.
 fn separate_web(host: &Host) -> Result<()> {
     let web = host.dir_of(Tier::Web);
+    if host.has_web_dir_inside() {
+        return create_dir(web, host.account(Tier::Servers)?);
+    }
     if web != host.dir {
         create_dir(web, Account::for_new_host(Tier::Web)?)?;
         let mode = host.dir.metadata()?.mode() & 0o7770;

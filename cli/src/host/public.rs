@@ -25,7 +25,7 @@ use crate::output;
 
 /// The copy of the site's certificate and key, in the directory of the web services.
 // In no subdirectory: the web user could replace that by a link, which root would follow.
-const BUNDLE: &str = "public.pem";
+pub(super) const BUNDLE: &str = "public.pem";
 /// Exists in the configuration directory from a change until its restart, so that a repetition finishes an interrupted command.
 const PENDING: &str = "publish.pending";
 const SERVICES: [(Service, Endpoint, Holder); 2] = [
@@ -71,6 +71,19 @@ pub(super) fn run(args: &PublicArgs, resets: bool, host: &Host) -> Result<()> {
         )?;
     }
     output::line(describe(&host)?.join("\n"))
+}
+
+/// Makes `name` that of S3 and the console, unless the services of `host` have started with it.
+pub(super) fn ensure_name(host: &Host, name: &str) -> Result<()> {
+    let args = PublicArgs {
+        public_name: Some(name.to_owned()),
+        ..PublicArgs::default()
+    };
+    if args.renames(host) {
+        let _lock = host.lock()?;
+        args.apply(host, false)?;
+    }
+    Ok(())
 }
 
 fn given(keys: [&str; 2], values: [&Option<String>; 2]) -> Values {

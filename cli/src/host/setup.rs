@@ -14,6 +14,7 @@ use ozone_security::join::{JoinRole, JoinToken, token_name};
 use ozone_security::live::LiveCredentials;
 
 use super::account::Tier;
+use super::backup_key::BackupKey;
 use super::control::{self, capture};
 use super::credentials::{self, Holder};
 use super::discovery::{self, MANAGERS};
@@ -22,7 +23,7 @@ use super::restore::RestoreArgs;
 use super::service::{Service, port};
 use super::site::{Host, HostArgs, Plan};
 use super::token::{self, Kind};
-use super::{backup_key, block_on, fstab, members, preflight, settings, systemd};
+use super::{block_on, fstab, members, preflight, settings, systemd};
 use crate::{output, up};
 
 pub(super) const JOIN_PORT_KEY: &str = "ozone.scm.security.service.address";
@@ -99,7 +100,9 @@ pub(crate) fn init(args: &InitArgs, given: &Config) -> Result<()> {
     let _lock = prepare(&plan)?;
     let host = create(&plan, restore)?;
     finish(&host, args)?;
-    backup_key::offer(&host)?;
+    if let Some(key) = BackupKey::ensure(&host, None)? {
+        output::line(key.reveal()?)?;
+    }
     print_invitations(&host)?;
     if restore.is_requested() {
         output::line(

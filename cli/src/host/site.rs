@@ -24,7 +24,7 @@ use super::{credentials, files, growth, restore};
 pub(super) const DIR_KEY: &str = "ozone.host.dir";
 pub(super) const WEB_DIR_KEY: &str = "ozone.host.web.dir";
 pub(super) const DISKS_KEY: &str = "hdds.datanode.dir";
-const AUDIT_KEY: &str = "ozone.audit.dir";
+pub(super) const AUDIT_KEY: &str = "ozone.audit.dir";
 const ADDRESS_KEY: &str = "ozone.host.address";
 const SERVICES_KEY: &str = "ozone.host.services";
 const MEMBERS_KEY: &str = "ozone.host.members.file";
@@ -162,6 +162,11 @@ impl Host {
 
     pub(super) fn dir_of(&self, tier: Tier) -> &Path {
         tier.dir(&self.config).unwrap_or(&self.dir)
+    }
+
+    /// Whether the gateway and the console share the servers' user, and are [confined](super::confinement) instead.
+    pub(super) fn has_web_dir_inside(&self) -> bool {
+        self.dir_of(Tier::Web).parent() == Some(&self.dir)
     }
 
     pub(super) fn account(&self, tier: Tier) -> Result<Account> {
@@ -321,6 +326,18 @@ impl Plan {
             shared,
             sets: Config::from_pairs(sets)?,
         })
+    }
+
+    /// Adds settings to the generated ones. A host that is already set up gets them at once.
+    pub(super) fn add_generated(&mut self, settings: Vec<(&str, String)>) -> Result<()> {
+        self.generated = self.generated.with(settings.clone())?;
+        if let Some(earlier) = &mut self.earlier {
+            let file = earlier.host_file();
+            files::publish(&file, &load(&file)?.with(settings.clone())?.to_site_file())?;
+            *earlier = earlier.reloaded()?;
+        }
+        self.host = Host::of(self.host.config.with(settings)?)?;
+        Ok(())
     }
 
     /// Writes the configuration, and reads it back. The file of the members must exist.

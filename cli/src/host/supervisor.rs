@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -16,11 +16,12 @@ use ozone_common::supervisor::spawn_thread;
 use ozone_telemetry::rotating_file::RotatingFile;
 
 use super::account::{Tier, spawn_with_low_ports};
-use super::block_on;
 use super::control::{State, poll};
 use super::logs::last_lines;
 use super::service::Service;
 use super::site::Host;
+use super::{block_on, confinement};
+use crate::error::describe;
 use crate::output;
 use crate::signals::StopSignals;
 
@@ -186,7 +187,15 @@ pub(super) fn run(host: &Host, service: Service) -> Result<()> {
         .args(service.arguments())
         .stdin(lock.try_clone()?)
         .stderr(Stdio::piped());
-    while !run_once(&mut command, &mut log).unwrap_or(false) {
+    loop {
+        match confinement::spawn(host, service, &mut command, &mut log) {
+            Ok(child) => {
+                if follow(child, &mut log).unwrap_or(false) {
+                    break;
+                }
+            }
+            Err(error) => log(&format!("cannot start: {}", describe(&error))),
+        }
         // A full disk must not end the supervisor.
         let _ = lock.write_all(FAILING.as_bytes());
         if block_on(tokio::time::timeout(RESTART_DELAY, signals.recv())).is_ok() {
@@ -197,9 +206,8 @@ pub(super) fn run(host: &Host, service: Service) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether the service has succeeded.
-fn run_once(command: &mut Command, log: &mut impl FnMut(&str)) -> io::Result<bool> {
-    let mut child = command.spawn()?;
+/// Logs the messages of a service until it exits, and returns whether it has succeeded.
+fn follow(mut child: Child, log: &mut impl FnMut(&str)) -> io::Result<bool> {
     let lines = child
         .stderr
         .take()

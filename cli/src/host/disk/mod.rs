@@ -15,6 +15,7 @@ use serde_json::json;
 
 use self::health::Health;
 use super::account::{Account, Tier};
+use super::backup_key::BackupKey;
 use super::service::Service;
 use super::site::{DISKS_KEY, Host, dir_setting, disk_setting, load};
 use super::{control, files, fleet, preflight, settings, systemd};
@@ -123,7 +124,12 @@ pub(crate) fn run(command: &DiskCommand, config: Config) -> Result<()> {
     if old.is_some() {
         text += "\nKeep the old disk until `ozone doctor` on a manager says \"healthy\".";
     }
-    print(true, text)
+    print(true, text)?;
+    // Standard output may be JSON.
+    if let Some(key) = BackupKey::ensure(&host.reloaded()?, None)?.filter(|it| it.is_new) {
+        report!("{}", key.reveal()?);
+    }
+    Ok(())
 }
 
 /// Lets the datanode write to a directory that it already watches.

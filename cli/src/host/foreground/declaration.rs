@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use ozone_config::public::TLS_KEY;
+use ozone_config::public::Endpoint;
 use ozone_config::topology::MACHINE_KEY;
 use ozone_config::{Config, HostPort, Source, source_of_route};
 
 use super::secret::{Kind, Secrets};
-use super::until;
+use super::{until, web_dir};
 use crate::host::service::Service;
 use crate::host::setup;
 use crate::host::site::{self, HostArgs, Plan};
@@ -23,9 +23,7 @@ const DEFAULTS: [(&str, &str); 2] = [
     ("ozone.s3g.http-address", "0.0.0.0:9878"),
     ("ozone.recon.http-address", "0.0.0.0:9888"),
 ];
-/// No certificate of such a cluster could name the host that publishes its ports.
-const DEFAULTS_ALONE: [(&str, &str); 3] = [
-    (TLS_KEY, "false"),
+const DEFAULTS_ALONE: [(&str, &str); 2] = [
     ("ozone.server.default.replication", "ONE"),
     ("ozone.scm.min.replication", "ONE"),
 ];
@@ -52,6 +50,9 @@ pub(crate) struct RunArgs {
     /// Does not wait for `ozone host create`. After the loss of all volumes, a new cluster then begins.
     #[arg(long, requires = "managers")]
     auto_create: bool,
+    /// For a manager: the name under which users reach S3 and the console, as for `ozone host publish`.
+    #[arg(long, value_name = "NAME[:PORT]")]
+    public_name: Option<String>,
     #[command(flatten)]
     host: HostArgs,
 }
@@ -79,6 +80,10 @@ impl Declaration {
 
     fn check(&self) -> Result<()> {
         let is_manager = self.kind() == Kind::Manager;
+        if let Some(name) = self.public_name() {
+            ensure!(is_manager, "only a manager takes --public-name");
+            Endpoint::S3.name(&Config::from_pairs([(Endpoint::S3.name_key(), name)])?)?;
+        }
         if self.args.managers.is_empty() {
             ensure!(is_manager, "name the managers with --managers");
             return Ok(());
@@ -108,6 +113,10 @@ impl Declaration {
     pub(super) fn address(&self) -> String {
         let named = self.args.host.address.clone();
         named.unwrap_or_else(|| ALONE.to_string())
+    }
+
+    pub(super) fn public_name(&self) -> Option<&str> {
+        self.args.public_name.as_deref()
     }
 
     pub(super) fn secrets(&self) -> Result<&Secrets> {
@@ -183,11 +192,12 @@ impl Declaration {
         let sets = site::declare(&without_inherited_machine(given)?, &defaults)?;
         let roles = self.kind().roles().iter();
         let services = roles.filter_map(Service::of_role).collect();
-        let plan = Plan::new(&self.args.host, &sets, services, false, || {
+        let mut plan = Plan::new(&self.args.host, &sets, services, false, || {
             Ok(self.default_address())
         })?;
         setup::check_not_of_up(&plan)?;
         check_no_other_layout(&plan)?;
+        web_dir::separate(&mut plan)?;
         Ok(plan)
     }
 

@@ -9,11 +9,13 @@ mod manager_key;
 mod s3_key;
 mod secret;
 mod turns;
+mod web_dir;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use ozone_common::report;
 use ozone_common::waiting::Wait;
 use ozone_config::Config;
 
@@ -23,8 +25,9 @@ pub(crate) use self::declaration::RunArgs;
 use self::listener::Listener;
 use self::s3_key::S3Key;
 use self::secret::{Kind, Secrets};
+use super::backup_key::BackupKey;
 use super::site::{Host, Plan};
-use super::{block_on, control, fleet, supervisor};
+use super::{block_on, control, fleet, public, supervisor};
 use crate::daemon::blocking;
 use crate::error::describe;
 use crate::output;
@@ -87,6 +90,13 @@ fn serve(
     if let Some(key) = key {
         until("the OMs to store the S3 key", || key.store(&host));
     }
+    if let Some(name) = declared.public_name() {
+        until("the public name", || public::ensure_name(&host, name));
+    }
+    if let Err(error) = provide_backup_key(declared, &host) {
+        let cause = describe(&error);
+        report!("ozone: warning: no data disk gets a copy of the backups: {cause}");
+    }
     // Only once: the state of other hosts must not take a running gateway out of its load balancer.
     until("this host to catch up", || {
         fleet::stop::check_caught_up(&host.reloaded()?)
@@ -99,6 +109,23 @@ fn serve(
             Err(_) => Phase::NotReady,
         });
         std::thread::sleep(CHECK_INTERVAL);
+    }
+    Ok(())
+}
+
+/// Lets a sole manager copy its backups to a data disk. The key stays out of the log, which many can read. It is the secret
+/// of the managers if there is one, because the operator already keeps that outside the volume.
+fn provide_backup_key(declared: &Declaration, host: &Host) -> Result<()> {
+    if !declared.other_managers()?.is_empty() {
+        return Ok(());
+    }
+    let name = Kind::Manager.variable();
+    let secret = declared.secrets().ok().and_then(|_| variable(name));
+    if let Some(BackupKey { file, advice, .. }) = BackupKey::ensure(host, secret.as_deref())? {
+        match secret {
+            Some(_) => report!("ozone: {advice} it is the value of {name}"),
+            None => report!("ozone: {advice} it is in {}", file.display()),
+        }
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ const KEY: &str = "OZONE_ACCESS_KEY=ann OZONE_SECRET_KEY=first-secret";
 const AS_USER: &str =
     "OZONE_CONF_DIR=/var/lib/ozone/conf setpriv --reuid ozone --regid ozone --clear-groups";
 const RUN: &str = "ozone host run --dir /var/lib/ozone/host";
+const CURL: &str = "curl --cacert /var/lib/ozone/conf/ca.crt";
 const CLUSTER_ID: &str = "cat /var/lib/ozone/host/credentials/cluster-id";
 const PRIVATE_KEY: &str = "MC4CAQAwBQYDK2VwBCIEIETw2uW8Nrd3nY8Bg7oV3h3JDJ7shLF/Kof9Mbwj5eFc";
 const PUBLIC_KEY: &str = "MCowBQYDK2VwAyEATgjvlo3m1a4q4jYW6fT3mKVh5lyFBmw+hkDngNtWdDA=";
@@ -64,8 +65,60 @@ fn lose_volume(hosts: &mut Hosts, host: usize) {
 
 fn s3(key: &str) -> String {
     format!(
-        "curl --fail-with-body -sS --aws-sigv4 aws:amz:us-east-1:s3 -u {key} -H x-amz-content-sha256:UNSIGNED-PAYLOAD"
+        "{CURL} --fail-with-body -sS --aws-sigv4 aws:amz:us-east-1:s3 -u {key} -H x-amz-content-sha256:UNSIGNED-PAYLOAD"
     )
+}
+
+/// Landlock demands that flag. The unit tests of the confinement check its rules.
+fn assert_web_is_confined(hosts: &Hosts) {
+    for service in ["s3g", "recon"] {
+        let script = format!(
+            "cd /proc/$(pgrep -f '^[^ ]*ozone {service}$'); grep '^NoNewPrivs:.1' status
+             if grep -a _SECRET environ; then exit 1; fi"
+        );
+        hosts.run(1, &script);
+    }
+}
+
+#[test]
+fn a_sole_manager_serves_its_public_name_and_copies_its_backups_under_its_secret() {
+    let hosts = Hosts::new(1);
+    let manager = address(1);
+    hosts.run(1, "install -d -o ozone /srv/disk");
+    let options = format!(
+        "--managers {manager} --address {manager} --auto-create --disk /srv/disk --public-name localhost"
+    );
+    let variables = format!("{KEY} {}", secrets(&["MANAGER"]));
+    start(&hosts, 1, &variables, &options);
+    wait_until_ready(&hosts, 1);
+    assert_web_is_confined(&hosts);
+    hosts.run(
+        1,
+        &format!(
+            "{} https://localhost:9878/
+             {CURL} -fsS -u ann:first-secret https://localhost:9888/api/v1/session",
+            s3("ann:first-secret")
+        ),
+    );
+    // The agent of a confined service checks the settings with another process.
+    hosts.run(
+        1,
+        &format!("{AS_USER} ozone host restart --all --force s3g recon"),
+    );
+    assert_web_is_confined(&hosts);
+
+    hosts.run(1, &format!("{AS_USER} ozone admin backup create"));
+    let listed = hosts.run(
+        1,
+        &format!(
+            "echo {PRIVATE_KEY} >/srv/key; if grep -F {PRIVATE_KEY} /srv/out /srv/errors; then exit 1; fi
+             ozone admin backup verify --from /srv/disk/backups --set ozone.backup.key.file=/srv/key"
+        ),
+    );
+    assert!(
+        listed.contains("\nom-") && listed.contains("\nscm-"),
+        "{listed}"
+    );
 }
 
 #[test]
@@ -77,19 +130,26 @@ fn one_container_serves_only_the_holder_of_its_latest_key() {
     hosts.refuses(2, &format!("{KEY} {AS_USER} {RUN}"), "configured by hand");
     start(&hosts, 1, KEY, "--set ozone.backup.interval=7h");
     wait_until_ready(&hosts, 1);
+    let roots = hosts.run(1, "cat /var/lib/ozone/conf/ca.crt");
+    hosts.run(2, &format!("echo '{roots}' >/var/lib/ozone/conf/ca.crt"));
+    // Host 2 has published the ports of the container on its loopback address.
+    let published = format!("--connect-to ::{}: https://127.0.0.1", address(1));
     let (bucket, console) = (
-        format!("http://{}:9878/work", address(1)),
-        format!("http://{}:9888/api/v1", address(1)),
+        format!("{published}:9878/work"),
+        format!("{published}:9888/api/v1"),
     );
     let ann = s3("ann:first-secret");
     hosts.run(2, &format!("{CONTENT} >/srv/file; {ann} -X PUT {bucket}"));
     hosts.eventually(2, &format!("{ann} -T /srv/file {bucket}/file"));
-    hosts.refuses(2, &format!("curl -fsS {bucket}/file"), "403");
-    hosts.refuses(2, &format!("curl -fsS {console}/volumes"), "401");
-    hosts.eventually(
-        2,
-        &format!("curl -fsS -u ann:first-secret {console}/session | grep ann"),
-    );
+    hosts.refuses(2, &format!("{CURL} -fsS {bucket}/file"), "403");
+    hosts.refuses(2, &format!("{CURL} -fsS {console}/volumes"), "401");
+    let sign_in = format!("{CURL} -fsS -u ann:first-secret {console}/session | grep ann");
+    hosts.eventually(2, &sign_in);
+    for url in [&bucket, &console] {
+        let plain = url.replace("https", "http");
+        hosts.run(2, &format!("if {ann} {plain}; then exit 1; fi"));
+    }
+    assert_web_is_confined(&hosts);
     hosts.run(1, "grep '^om: ' /srv/out; ! grep oz1 /srv/out /srv/errors");
     let interval = format!("{AS_USER} ozone getconf confKey ozone.backup.interval");
     assert_eq!(hosts.run(1, &interval), "7h\n");
@@ -97,9 +157,16 @@ fn one_container_serves_only_the_holder_of_its_latest_key() {
     hosts.run(1, "kill $(cat /srv/pid)");
     hosts.eventually(1, "grep -x 0 /srv/status");
     hosts.run(1, "! pgrep -f '^[^ ]*ozone (scm|om|datanode|s3g|recon)$'");
+    // This is a volume of release 0.6.0.
+    hosts.run(
+        1,
+        "cd /var/lib/ozone; mv host/web/credentials/* host/credentials; rm -r host/web
+         perl -0pi -e 's|<property>\\s*<name>ozone.host.web.dir<.*?</property>||s or die' conf/host.xml",
+    );
     let root = "OZONE_ACCESS_KEY=root OZONE_SECRET_KEY=second-secret";
     start(&hosts, 1, root, "");
     wait_until_ready(&hosts, 1);
+    assert_web_is_confined(&hosts);
     let read = format!("{} {bucket}/file", s3("root:second-secret"));
     hosts.eventually(2, &format!("{read} | cmp - /srv/file"));
     hosts.refuses(2, &format!("{ann} {bucket}/file"), "InvalidAccessKeyId");

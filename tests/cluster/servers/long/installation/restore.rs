@@ -6,6 +6,8 @@ const THIRD_OM: &str = "om-10-9-0-3";
 const DISKS: [&str; 2] = ["disk1", "disk2"];
 const SETTINGS: &str =
     "--set ozone.backup.remote=/srv/backups --set ozone.backup.key.file=/srv/backup.key";
+const ONE_COPY: &str =
+    "--set ozone.server.default.replication=ONE --set ozone.scm.min.replication=ONE";
 
 /// The managers 1 to 3 are lost, and the empty hosts 6 to 8 get their disks. The datanode 4 and the client 5 remain.
 #[test]
@@ -113,8 +115,6 @@ fn backups_and_data_disks_restore_the_cluster_on_empty_hosts() {
 
 #[test]
 fn a_sole_manager_survives_the_loss_of_its_metadata_disk() {
-    const ONE_COPY: &str =
-        "--set ozone.server.default.replication=ONE --set ozone.scm.min.replication=ONE";
     const FILE: &str = "/mnt/ozone/s3v/work/file";
     let count_copies = "find /srv/disk?/backups -path '*/manifests/*' | wc -l";
     let mut hosts = Hosts::new(3);
@@ -145,4 +145,25 @@ fn a_sole_manager_survives_the_loss_of_its_metadata_disk() {
     hosts.run(3, &join(SERVER, &printed, 0));
     let deleted = format!("ozone admin backup create; test $({count_copies}) = 0");
     hosts.eventually(2, &deleted);
+}
+
+#[test]
+fn a_sole_manager_copies_its_backups_to_an_added_disk_without_a_restart() {
+    let hosts = Hosts::new(1);
+    let printed = hosts.run(1, &format!("ozone init {ONE_COPY}"));
+    assert!(!printed.contains("Keep its key"), "{printed}");
+    let servers = "pgrep -f '^[^ ]*ozone (scm|om)$'";
+    let running = hosts.run(1, servers);
+    let listed = hosts.run(
+        1,
+        "mkdir -p /srv/added; ozone disk add --force /srv/added 2>/srv/errors >&2
+         grep -A1 'Keep its key' /srv/errors | tail -n1 >/srv/key
+         ozone admin backup create >&2
+         ozone admin backup verify --from /srv/added/backups --set ozone.backup.key.file=/srv/key",
+    );
+    assert!(
+        listed.contains("\nom-") && listed.contains("\nscm-"),
+        "{listed}"
+    );
+    assert_eq!(hosts.run(1, servers), running);
 }
