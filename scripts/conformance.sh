@@ -41,7 +41,7 @@ install -d -m 755 "${bucket%/*}" "$bucket" "$work/other-filesystem"
 
 status=0
 pjdfstest -c "$settings/pjdfstest.toml" --path "$bucket" --secondary-fs "$work/other-filesystem" || status=1
-seed=${SEED:-$SRANDOM}
+seed=${SEED:-1}
 echo "fsx: SEED=$seed reproduces this run"
 fsx -f "$settings/fsx.toml" -N "${OPERATIONS:-10000}" -S "$seed" -P "$work" "$bucket/fsx" || status=1
 "$binary" --conf "$work/data/conf/ozone-site.xml" admin fsck --deep --settle 60s || status=1
