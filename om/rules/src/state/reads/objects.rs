@@ -198,7 +198,8 @@ impl PageBuilder<'_> {
 
     /// Lists a filesystem bucket.
     pub fn tree(&mut self, root: &DirRef) -> Result<()> {
-        let mut cursor = TreeCursor::new(self.rows, *root, Order::Key, &self.from, self.limit + 1);
+        let mut cursor = TreeCursor::new(self.rows, *root, Order::Key, &self.from, self.limit + 1)
+            .within(self.prefix);
         let mut if_empty = None;
         loop {
             let flow = match (cursor.next_entry()?, if_empty.take()) {

@@ -10,6 +10,7 @@ use ozone_common::escape;
 use ozone_proto::ids::ObjectId;
 use ozone_proto::namespace::{DirRef, InodeRow};
 
+use self::directory::Entry;
 pub use self::directory::Order;
 pub(crate) use self::directory::{DirectoryCursor, before};
 use self::text::TextCursor;
@@ -28,6 +29,8 @@ pub struct TreeCursor<'a> {
     order: Order,
     scan: usize,
     key: Vec<u8>,
+    /// The caller wants only the keys with this beginning, and the directories that lead to them.
+    prefix: &'a [u8],
     level: Level<'a>,
     above: Vec<Level<'a>>,
 }
@@ -45,6 +48,8 @@ struct Level<'a> {
 enum Entries<'a> {
     ByName(Box<DirectoryCursor<'a>>),
     ByKey(Box<TextCursor<'a>>),
+    /// The one entry that leads to the prefix, until it is taken.
+    Only(Box<Option<Entry>>),
 }
 
 impl Level<'_> {
@@ -58,6 +63,20 @@ impl Level<'_> {
     }
 }
 
+/// Returns the part of a relative key before its first slash.
+fn first_directory(key: &[u8]) -> Option<&[u8]> {
+    Some(&key[..key.iter().position(|it| *it == b'/')?])
+}
+
+/// Returns the entry of `dir` whose escaped name is `text`, unless the relative key `from` follows all keys below it.
+fn look_up(rows: &dyn Rows, dir: &DirRef, text: &[u8], from: &[u8]) -> Result<Option<Entry>> {
+    if from >= [text, &[b'/' + 1]].concat().as_slice() {
+        return Ok(None);
+    }
+    let name = escape::from_text(text).to_vec();
+    Ok(super::child(&rows, dir, &name)?.map(|found| (name, found)))
+}
+
 impl<'a> TreeCursor<'a> {
     /// Starts at the entry of `root` that is or contains the key `from`, or else at the next one. Reads at most `scan`
     /// rows of a table at a time.
@@ -67,9 +86,15 @@ impl<'a> TreeCursor<'a> {
             order,
             scan: scan.clamp(1, MAX_SCAN),
             key: Vec::new(),
+            prefix: b"",
             level: Level::new(root, b"", from),
             above: Vec::new(),
         }
+    }
+
+    /// Lets a walk in the order of keys look up the directories of `prefix`, instead of reading their siblings.
+    pub fn within(self, prefix: &'a [u8]) -> Self {
+        Self { prefix, ..self }
     }
 
     /// The current directory.
@@ -92,13 +117,17 @@ impl<'a> TreeCursor<'a> {
                 unread.insert(Entries::ByName(Box::new(cursor)))
             }
             (unread, Order::Key) => {
-                let cursor = TextCursor::at(rows, dir, from, scan)?;
-                unread.insert(Entries::ByKey(Box::new(cursor)))
+                let rest = self.prefix.strip_prefix(&self.key[..self.level.length]);
+                unread.insert(match rest.and_then(first_directory) {
+                    Some(text) => Entries::Only(Box::new(look_up(rows, dir, text, from)?)),
+                    None => Entries::ByKey(Box::new(TextCursor::at(rows, dir, from, scan)?)),
+                })
             }
         };
         let entry = match entries {
             Entries::ByName(cursor) => cursor.next_entry()?,
             Entries::ByKey(cursor) => cursor.next_entry()?,
+            Entries::Only(entry) => entry.take(),
         };
         self.key.truncate(self.level.length);
         Ok(entry.map(|(name, found)| {
