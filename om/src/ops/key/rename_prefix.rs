@@ -21,6 +21,7 @@ use crate::state::apply::Apply;
 use crate::state::namespace::{self, bucket_layout, flat, prefixes};
 use crate::state::target::Target;
 use crate::store::Store;
+use crate::store::layout_version::Feature;
 use crate::store::rows::Rows;
 use crate::tables;
 
@@ -194,7 +195,10 @@ fn check_target(request: &RenamePrefixRequest, root: &DirRef, rows: &impl Rows) 
         (Status::InvalidLoop, "is inside the source")
     } else if request.no_replace && !found.is_empty() {
         return Err(refuse::exists(name.as_bytes()));
-    } else if found.iter().any(|key| key != to.as_bytes()) {
+    } else if found.iter().any(|key| key != to.as_bytes())
+        || (rows.layout().has(Feature::EscapedNames)
+            && prefixes::marker_content(rows, root, to.as_bytes())?.is_some())
+    {
         (Status::DirectoryNotEmpty, "is not empty")
     } else if found.is_empty() && namespace::entry(rows, root, name.as_bytes())?.is_some() {
         (Status::NotADirectory, "is a file")

@@ -124,6 +124,9 @@ fn the_content_of_a_key_that_ends_with_a_slash_is_copied_and_removed_with_its_di
     let content = root.join("d/e/␛file");
     assert_eq!(errno(fs::write(&content, "new")), Errno::EPERM);
     assert_eq!(errno(fs::remove_dir(root.join("d/e"))), Errno::ENOTEMPTY);
+    fs::create_dir(root.join("d/new")).unwrap();
+    let replaced = fs::rename(root.join("d/new"), root.join("d/e"));
+    assert_eq!(errno(replaced), Errno::ENOTEMPTY);
     assert_eq!(errno(fs::write(root.join("␛file"), "")), Errno::EINVAL);
     fs::set_permissions(root.join("d/e"), fs::Permissions::from_mode(0o700)).unwrap();
     let open = File::open(&content).unwrap();
