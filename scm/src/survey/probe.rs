@@ -17,6 +17,7 @@ use ozone_security::identity::Role;
 use ozone_security::tls::Transport;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::lock::Mutex;
 use crate::node::{CommandKey, Health, Nodes};
 use crate::pipeline::Pipeline;
 
@@ -25,6 +26,8 @@ const CONCURRENT_PROBES: usize = 256;
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a survey waits for a datanode's search for lost block files.
 const SEARCH_TIME: Duration = Duration::from_secs(5);
+/// How long a further survey may go on waiting for the same search, which on a large datanode outlasts one survey.
+const SEARCH_REUSE: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Why SCM has no current report of a datanode.
@@ -59,6 +62,8 @@ pub(crate) struct Prober {
     net: Arc<dyn Net>,
     transport: Transport,
     nodes: Arc<Nodes>,
+    /// The number of each search that was still running at the end of a survey, and the time of that survey.
+    unfinished_searches: Mutex<HashMap<DatanodeId, (u64, Instant)>>,
 }
 
 impl Prober {
@@ -73,6 +78,7 @@ impl Prober {
             net: net.clone(),
             transport: transport.clone(),
             nodes: nodes.clone(),
+            unfinished_searches: Mutex::new(HashMap::new()),
         })
     }
 
@@ -140,10 +146,14 @@ impl Prober {
             .get(&address)
             .map_err(|error| ProbeError::Failed(error.to_string()))?;
         let mut client = DatanodeMonitorServiceClient::new(channel);
+        let earlier = needs_search.then(|| self.unfinished_searches.lock().remove(&node));
+        let earlier = earlier
+            .flatten()
+            .filter(|(_, at)| at.elapsed() < SEARCH_REUSE);
         let mut request = ProbeRequest {
             datanode_uuid: node.to_string(),
             pipelines,
-            search: 0,
+            search: earlier.map_or(0, |(number, _)| number),
         };
         let deadline = Instant::now() + SEARCH_TIME;
         let response = loop {
@@ -158,6 +168,11 @@ impl Prober {
                 break response;
             }
         };
+        let is_searching = needs_search && request.search != 0;
+        if is_searching {
+            let search = (request.search, Instant::now());
+            self.unfinished_searches.lock().insert(node, search);
+        }
         let reported = async {
             while !self.has_reported(node, &response) {
                 sleep(POLL_INTERVAL).await;
@@ -172,7 +187,7 @@ impl Prober {
                 .iter()
                 .filter_map(|id| id.parse().ok())
                 .collect(),
-            is_searching: needs_search && response.unfinished_search != 0,
+            is_searching,
             ..Confirmation::default()
         })
     }

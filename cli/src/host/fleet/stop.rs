@@ -150,6 +150,10 @@ pub(in crate::host) fn check_caught_up(host: &Host) -> Result<()> {
             && found.lagging.iter().all(|it| it.datanode_uuid != uuid),
         "its datanode does not follow all its pipelines yet"
     );
+    ensure!(
+        !found.searching.contains(&uuid),
+        "its datanode is still checking that it has all its block files"
+    );
     Ok(())
 }
 
