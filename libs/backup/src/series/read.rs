@@ -26,18 +26,22 @@ impl Series {
     ) -> Result<Vec<Backup>> {
         let mut backups = self.list()?;
         backups.retain(|backup| id.is_empty() || backup.info.id == id);
-        let intact = self.check_databases(&mut backups, inspection, progress)?;
+        // The chunks can be checked even if there is no room to extract a database.
+        let intact = self.check_databases(&mut backups, inspection, progress);
         let mut bad = HashSet::new();
         for chunk in backups
             .iter()
             .flat_map(Backup::chunks)
-            .filter(|chunk| !intact.contains(*chunk))
+            .filter(|chunk| !intact.as_ref().is_ok_and(|it| it.contains(*chunk)))
             .collect::<HashSet<_>>()
         {
             match self.get(CHUNKS, chunk)? {
                 Some(content) => progress(content.len() as u64),
                 None => bad.extend([chunk.clone()]),
             }
+        }
+        if bad.is_empty() {
+            intact?;
         }
         // The member may have pruned a backup meanwhile.
         let remaining = self.names(MANIFESTS)?;
