@@ -15,7 +15,7 @@ PER_BUCKET = "per bucket"
 UNRELATED = (
     *("sh token", "fs -help", "fs -usage", "job clock", "job saved-metrics", "job encrypt-secrets", "job open-keys"),
     *("job multipart-uploads", "job defragment-snapshots", "job write-leases", "job retained-sessions"),
-    *("job identities", "job issuer-keys", "job kept-file-cleanup", "job webhooks"),
+    *("job identities", "job issuer-keys", "job kept-file-cleanup", "job webhooks", "job revocations"),
     "listen_bucket_notification",
     # They act only after a restore of the OM, or the loss of a datanode.
     *("job follow-moves", "job missing-copies"),

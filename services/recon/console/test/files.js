@@ -127,6 +127,9 @@ await runSteps({
     await writeFile(`${bucket}/minutes.txt`, SECOND);
     await tab.open('browse?path=/team/documents/.Trash/root/Current');
     await tab.button('Restore minutes.txt').click();
+    await tab.fill({ 'Path in /team/documents': '[a]*.txt' });
+    await tab.see(String.raw`'/team/documents/\[a]\*.txt'`, tab.dialog);
+    await tab.fill({ 'Path in /team/documents': 'minutes.txt' });
     await tab.button('Restore', tab.dialog).click();
     await tab.see('/team/documents/minutes.txt exists', tab.dialog.getByRole('alert'));
     await tab.submit('Restore', { 'Path in /team/documents': 'old/minutes.txt' });
