@@ -14,13 +14,16 @@ use crate::cache::inode::Inode;
 use crate::counts;
 use crate::errno::Result;
 use crate::ledger::{Kind, Ledger};
-use crate::session::bucket_lock::BucketLock;
+use crate::session::bucket_lock;
 use crate::session::eviction::Eviction;
 
 /// Timeout of a check whether the session still exists.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pacing of the empty commands that end the doubt about an earlier one.
 pub(crate) const BARRIER_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The id of the ledger's record of [`Sessions::bucket_holder`]. That of the current session is 0.
+const BUCKET_HOLDER: u64 = 1;
 
 /// The record of the current session.
 #[derive(Clone, PartialEq, Message)]
@@ -66,8 +69,8 @@ pub(crate) struct Sessions {
     /// The id of the current session, shared with the namespace clients.
     number: Arc<AtomicU64>,
     renewing: tokio::sync::Mutex<()>,
-    /// Set for an exclusive mount.
-    bucket_lock: OnceLock<BucketLock>,
+    /// For an exclusive mount, the session that has taken the lock on the bucket.
+    bucket_holder: OnceLock<u64>,
     ledger: Ledger,
 }
 
@@ -97,7 +100,7 @@ impl Sessions {
             number,
             current: RwLock::new(session),
             renewing: tokio::sync::Mutex::default(),
-            bucket_lock: OnceLock::new(),
+            bucket_holder: OnceLock::new(),
             ledger,
         })
     }
@@ -132,51 +135,37 @@ impl Sessions {
         self.current().close().await;
     }
 
-    /// Makes a new mount exclusive. Returns false if another one has the [`BucketLock`].
+    /// Makes a new mount exclusive. Returns false if another one has the [lock on the bucket](bucket_lock).
     pub(crate) async fn lock_bucket(&self, bucket: u64) -> Result<bool> {
-        let lock = BucketLock::new(bucket, &self.client, self.ledger.clone());
-        let is_granted = lock.take(&self.namespace, self.current().id()).await?;
-        Ok(is_granted && self.bucket_lock.set(lock).is_ok())
+        let session = self.current().id();
+        if !bucket_lock::take(&self.namespace, session, bucket).await? {
+            return Ok(false);
+        }
+        self.ledger.put(Kind::Session, BUCKET_HOLDER, || session);
+        Ok(self.bucket_holder.set(session).is_ok())
     }
 
-    /// Continues the [`BucketLock`] of the last server.
-    pub(crate) fn inherit_bucket_lock(&self, bucket: u64) {
-        self.bucket_lock
-            .get_or_init(|| BucketLock::new(bucket, &self.client, self.ledger.clone()));
+    /// Continues the exclusive mount of the last server.
+    pub(crate) fn inherit_bucket_lock(&self) {
+        let holder = self.ledger.get(Kind::Session, BUCKET_HOLDER);
+        self.bucket_holder.get_or_init(|| holder.unwrap_or(0));
     }
 
     /// Whether the mount is exclusive, and does not know that it still has its lock.
     pub(crate) fn may_have_lost_bucket(&self) -> bool {
         // A live lease proves that the session has not expired.
-        self.bucket_lock.get().is_some_and(|lock| {
-            !(self.eviction.leases.alive() && lock.is_held_by(self.number.load(Ordering::Acquire)))
-        })
+        self.bucket_holder.get().is_some()
+            && (!self.eviction.leases.alive() || self.has_lost_bucket())
     }
 
     /// Whether the mount is exclusive, and must make no further change.
     pub(crate) fn has_lost_bucket(&self) -> bool {
-        self.bucket_lock.get().is_some_and(BucketLock::is_lost)
+        let session = self.number.load(Ordering::Acquire);
+        self.bucket_holder.get().is_some_and(|it| *it != session)
     }
 
-    /// Returns the session, after replacing it if it has expired. An exclusive mount then has its lock, or has lost it.
+    /// Returns the session, after replacing it if it has expired.
     pub(crate) async fn ensure_open(&self) -> Result<Arc<Session>> {
-        loop {
-            let session = self.replace_if_expired().await?;
-            let is_due = |it: &&BucketLock| !it.is_held_by(session.id()) && !it.is_lost();
-            let Some(lock) = self.bucket_lock.get().filter(is_due) else {
-                return Ok(session);
-            };
-            match lock.take(&self.namespace, session.id()).await {
-                Ok(true) => {}
-                Ok(false) => lock.lose(&"another mount took it after the session had ended"),
-                Err(ClientError::SessionExpired) => session.probe().await,
-                Err(error) if error.is_transient() => return Err(error.into()),
-                Err(error) => lock.lose(&error),
-            }
-        }
-    }
-
-    async fn replace_if_expired(&self) -> Result<Arc<Session>> {
         let session = self.current();
         if session.lost() && session.check().is_ok() {
             self.probe().await;
@@ -193,6 +182,11 @@ impl Sessions {
             session = session.id(),
             "the OM has ended the session: locks and the unsent writes of open files are lost, and a new session begins"
         );
+        if self.bucket_holder.get().is_some() {
+            tracing::error!(
+                "the exclusive mount has lost the lock on its bucket: all changes fail until it is mounted again"
+            );
+        }
         self.eviction.drop_unsent();
         let session = Box::pin(session.resume(&self.description)).await?;
         // Late replies may have brought object ids meanwhile.

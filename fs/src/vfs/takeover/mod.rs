@@ -101,7 +101,7 @@ impl Vfs {
         let named = HashSet::from_iter(calls::settle(&client, &ledger).await);
         let (base, due) = Self::connect(client, settings, disk_cache.as_ref()).await?;
         if base.settings.is_exclusive {
-            base.sessions.inherit_bucket_lock(root);
+            base.sessions.inherit_bucket_lock();
         }
         let inherited = base.inodes.restore();
         let drafts = restore_files(&base, &named);

@@ -89,7 +89,7 @@ async fn unstage(plugin: &Listener, volume: &Volume, staging: &Path) {
 }
 
 #[tokio::test]
-async fn a_volume_for_one_node_stays_locked_through_restarts_and_an_eviction() {
+async fn a_volume_for_one_node_stays_locked_through_restarts_until_an_eviction() {
     let cluster = Cluster::start(ClusterOptions::default());
     let mut controller = Controller::start(&cluster).await;
     let volume = controller.create("own", None).await.unwrap();
@@ -111,20 +111,22 @@ async fn a_volume_for_one_node_stays_locked_through_restarts_and_an_eviction() {
         assert_refused(&second, &volume, &there).await;
     }
 
-    // Without a rival, the mount takes the lock again in its next session.
+    // The mount cannot know whether another node has had the volume since.
     let listed = String::from_utf8(cluster.ozone(&["client", "list"]).stdout).unwrap();
     let own = listed.lines().find(|it| it.contains(&text(&here)));
     let session = own.and_then(|it| it.split([' ', ':']).nth(1));
     let evicted = cluster.ozone(&["client", "evict", session.expect(&listed)]);
     assert!(evicted.status.success(), "{evicted:?}");
     wait_for(PATIENCE, || {
-        write_durably(&here.join("file"), b"after an eviction").map_err(|it| it.to_string())
+        let written = write_durably(&here.join("other"), b"after an eviction");
+        written
+            .err()
+            .ok_or_else(|| "the mount still writes".to_owned())
     });
-    assert_refused(&second, &volume, &there).await;
-
-    unstage(&first, &volume, &here).await;
     stage_once(&second, &volume, &there).await.unwrap();
-    assert_eq!(fs::read(there.join("file")).unwrap(), b"after an eviction");
+    assert_eq!(fs::read(there.join("file")).unwrap(), b"after a restart");
+    assert_eq!(errno(fs::write(here.join("file"), "late")), Errno::EIO);
+    unstage(&first, &volume, &here).await;
     unstage(&second, &volume, &there).await;
 }
 
