@@ -47,13 +47,8 @@ impl Unflushed {
         }
     }
 
-    /// Spares a file with bytes whose `close` has succeeded, because no program would learn of their loss.
     fn forfeit(&self, id: u64) {
-        let files = self.0.lock();
-        if let Some(file) = files
-            .get(&id)
-            .filter(|it| !it.data().buffer.lock().was_queued())
-        {
+        if let Some(file) = self.0.lock().get(&id) {
             tracing::error!(inode = id, name = ?file.reference().name, "another client waits for this file, and no datanode answers this host: check its network");
             file.data().forfeiture.begin();
         }

@@ -114,18 +114,15 @@ fn a_mount_that_reaches_no_datanode_loses_only_the_writes_that_a_reader_waits_fo
 }
 
 #[test]
-fn a_mount_that_reaches_no_datanode_keeps_a_closed_file_that_a_reader_waits_for() {
+fn a_mount_that_reaches_no_datanode_stores_a_closed_file_at_the_om() {
     let site = Site::start();
     let writer = site.open("fso/other");
     let dir = site.second.path().join("vol/fso");
     metrics::await_delegation(site.cluster.http_port(Daemon::Om), &dir);
     site.network.set_linked(WRITER, DATANODE, false);
     writer.run(&format!("save({:?}, 'x' * 200_000)", dir.join("file")));
-    let reader = Program::at(&site.here("fso/file"));
-    reader.send("start(os.O_RDONLY) or len(os.read(fd, 1 << 20))");
-    outlast(3 * EVICTION_TIMEOUT, || reader.assert_waiting());
+    assert!(fs::read(site.here("fso/file")).unwrap() == [b'x'; 200_000]);
     site.network.set_linked(WRITER, DATANODE, true);
-    assert_eq!(reader.reply(), "200000");
 }
 
 #[test]
