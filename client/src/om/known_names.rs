@@ -10,7 +10,6 @@ use ozone_common::cache::Cache;
 use ozone_common::escape;
 use ozone_model::native_acl::{MAX_KNOWN_NAMES, hidden_directory};
 use ozone_proto::namespace::{Inode, InodeKind};
-use ozone_proto::om::om_request::Body as Request;
 use ozone_proto::om::om_response::Body as Response;
 use ozone_proto::om::{KeyInfo, OmRequest, OmResponse};
 use parking_lot::Mutex;
@@ -52,11 +51,7 @@ impl KnownNames {
         let Some(hidden) = hidden_directory(response.message()) else {
             return false;
         };
-        let own = request.body.as_ref().and_then(|body| match body {
-            Request::Concat(it) => Some(it.target.as_ref()?.dir?.parent_id),
-            Request::CopyRange(it) => Some(it.target.as_ref()?.dir?.parent_id),
-            other => directory_of(other),
-        });
+        let own = request.body.as_ref().and_then(directory_of);
         let sent = &mut request.context.get_or_insert_default().known_names;
         let before = sent.len();
         for id in [hidden].into_iter().chain(own) {

@@ -1,6 +1,7 @@
 //! The secrets of GDPR buckets in the OM's tables.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use ozone_om::state::{gdpr, namespace};
 use ozone_om::store::checkpoints::Defragmenter;
@@ -113,12 +114,14 @@ fn the_purge_of_a_file_with_authentication_tags_frees_its_block() {
     assert_eq!(om.keys(tables::FREED_BLOCK).len(), 1);
 }
 
-/// Whether a file in or below `path` has the key. Compression leaves its first occurrence in a block as it is.
-fn stores_key(path: &Path) -> bool {
-    match std::fs::read_dir(path) {
-        Ok(entries) => entries.flatten().any(|it| stores_key(&it.path())),
-        Err(_) => std::fs::read(path).is_ok_and(|it| it.windows(8).any(|it| it == KEY_BYTES)),
+/// Returns the files in or below `path` that have the key. Compression leaves its first occurrence in a block as it is.
+fn files_with_key(path: &Path) -> Vec<PathBuf> {
+    if let Ok(entries) = std::fs::read_dir(path) {
+        return Vec::from_iter(entries.flatten().flat_map(|it| files_with_key(&it.path())));
     }
+    let content = std::fs::read(path).unwrap_or_default();
+    let has_key = content.windows(8).any(|it| it == KEY_BYTES);
+    Vec::from_iter(has_key.then(|| path.to_owned()))
 }
 
 #[test]
@@ -148,10 +151,16 @@ fn an_erasure_removes_a_secret_from_the_files_and_from_the_snapshots_of_other_bu
     assert_eq!(removed.status(), Status::Ok);
     assert!(is_needed(&om, 0) && !is_needed(&om, u64::MAX));
     run_defragmenter(&om);
-    assert!(stores_key(&dir.path().join("om.db/snapshots")));
+    assert!(!files_with_key(&dir.path().join("om.db/snapshots")).is_empty());
 
     let store = om.state.store().unwrap();
     let erased = Defragmenter::default().erase(&store.db, &om.state.checkpoints, &mut |_| true);
     assert!(erased.unwrap());
-    assert!(!stores_key(dir.path()));
+    // RocksDB deletes the inputs of a compaction on its own thread.
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while let [file, ..] = &files_with_key(dir.path())[..] {
+        let kept = (holds_key(&om), file.display());
+        assert!(Instant::now() < deadline, "{kept:?}");
+        std::thread::yield_now();
+    }
 }

@@ -386,8 +386,15 @@ fn a_key_from_the_console_is_listed_for_its_creator_and_for_the_creator_of_its_c
 fn the_sizes_of_a_user_leave_out_private_directories_at_any_depth() {
     let cluster = with_recon(1, &["ozone.security.enabled=true"]);
     let (guest, tree) = (Api::of(&cluster), cluster.bucket("vol", "tree"));
-    cluster.sh("bucket create --layout OBJECT_STORE vol/flat");
-    cluster.sh(&format!("bucket addacl -a user:{USER}:rl vol/flat"));
+    cluster.succeed(&[
+        "sh",
+        "bucket",
+        "create",
+        "--layout=OBJECT_STORE",
+        "vol/flat",
+    ]);
+    let entry = format!("user:{USER}:rl");
+    cluster.succeed(&["sh", "bucket", "addacl", "-a", &entry, "vol/flat"]);
     for bucket in [tree.clone(), tree.with_file_name("flat")] {
         for (directory, mode, size) in [
             (&b"a"[..], 0o755, 1),

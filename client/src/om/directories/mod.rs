@@ -76,7 +76,12 @@ pub(super) fn concerns(request: &Request) -> bool {
 
 /// Returns the id of the directory in which a request works, in any layout.
 pub(super) fn directory_of(request: &Request) -> Option<u64> {
-    Some(requests::subject(request)?.dir.parent_id)
+    let dir = match request {
+        Request::Concat(it) => it.target.as_ref()?.dir?,
+        Request::CopyRange(it) => it.target.as_ref()?.dir?,
+        _ => requests::subject(request)?.dir,
+    };
+    Some(dir.parent_id)
 }
 
 /// Returns the name that a rename gives.

@@ -51,6 +51,8 @@ impl Db {
 
 #[cfg(test)]
 mod tests {
+    use std::time::{Duration, Instant};
+
     use super::*;
     use crate::{Batch, DbOptions, ReadView, TableSpec, WriteTarget};
 
@@ -78,7 +80,12 @@ mod tests {
         assert!(!db.erase_dead_values(&mut || false).unwrap());
         assert!(is_stored());
         assert!(db.erase_dead_values(&mut || true).unwrap());
-        assert!(!is_stored());
+        // RocksDB deletes the inputs of a compaction on its own thread.
+        let deadline = Instant::now() + Duration::from_secs(30);
+        while is_stored() {
+            assert!(Instant::now() < deadline, "the value stays");
+            std::thread::yield_now();
+        }
         assert_eq!(db.scan("rows", b"", b"", 10).unwrap().len(), 1);
     }
 }

@@ -42,6 +42,7 @@ pub fn needs_known_names(request: &Body) -> bool {
             | Body::ReadDir(_)
             | Body::DelegateDirectory(_)
             | Body::GetAttr(_)
+            | Body::Open(_)
             | Body::GetExtents(_)
             | Body::GetUsage(_)
             | Body::Locate(_)
