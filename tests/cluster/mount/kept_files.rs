@@ -114,6 +114,6 @@ fn kept_files_give_way_to_a_quota_with_a_finding() {
     assert_eq!(space.blocks_available(), space.blocks());
     write_durably(&bucket.join("live"), &bytes(2, 6 * MIB)).unwrap();
     await_kept(&cluster, "bucket", [1, 3 * MIB]);
-    let phrases = ["/vol/bucket has dropped 1 deleted file early"];
+    let phrases = ["/vol/bucket has purged 1 deleted file early"];
     cluster.doctor().finds("kept_files", &phrases);
 }

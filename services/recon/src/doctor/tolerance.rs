@@ -132,11 +132,23 @@ impl fmt::Display for Tolerance {
             )?,
             None => f.write_str("The copies of the data cannot be counted now")?,
         }
-        let that = self.datanodes.map_or("survives the failure", |_| "that");
         match (self.oms, self.scms) {
+            (Some(0), Some(0)) => {
+                f.write_str(". The cluster cannot tolerate the failure of an OM or an SCM.")
+            }
+            (Some(0), Some(scms)) => write!(
+                f,
+                ". The cluster tolerates the failure of {}, but not of an OM.",
+                counted(scms, "more SCM")
+            ),
+            (Some(oms), Some(0)) => write!(
+                f,
+                ". The cluster tolerates the failure of {}, but not of an SCM.",
+                counted(oms, "more OM")
+            ),
             (Some(oms), Some(scms)) => write!(
                 f,
-                ", and the service {that} of {} and {}.",
+                ". The cluster tolerates the failure of {} and {}.",
                 counted(oms, "more OM"),
                 counted(scms, "more SCM")
             ),
@@ -154,13 +166,13 @@ impl fmt::Display for Tolerance {
                 let (data, quorums) = (known(domains.data), known(domains.quorums));
                 write!(
                     f,
-                    "\nOf {} {level}s, the data survives the loss of {data}, and the service that of {quorums}.",
+                    "\nOf the {} {level}s, {data} can fail without losing data, and {quorums} without stopping the cluster.",
                     domains.count
                 )?;
             }
         }
         match self.machines.count {
-            1 => f.write_str("\nAll datanodes run on one machine, and nothing survives its loss."),
+            1 => f.write_str("\nAll datanodes run on one machine, so the data does not survive the loss of that machine."),
             _ => Ok(()),
         }
     }

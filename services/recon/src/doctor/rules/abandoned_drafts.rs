@@ -14,8 +14,8 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         let keys = drafts.keys.join(", ");
         let finding = Finding::new(Notice, format!("{bucket} has {count}, such as {}", printable(&keys)))
             .about(bucket)
-            .cause("a mount has crashed, was evicted or has lost a write before it published the file, or a client has replaced the open file")
-            .effect(format!("drafts take space and quota, and S3, snapshots and mirrors lack them. Those that are set aside ({}) are deleted after ozone.om.draft.expire.threshold", drafts.set_aside))
+            .cause("a mount crashed, was evicted or lost a write before it published the file, or another client replaced the file while it was open")
+            .effect(format!("these unpublished objects use space and quota, but are not visible to S3, snapshots or mirrors. Those that have been set aside ({}) are deleted after ozone.om.draft.expire.threshold", drafts.set_aside))
             .command(format!("ozone sh draft list {bucket}"));
         findings.push(finding);
     }

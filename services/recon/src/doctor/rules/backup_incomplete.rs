@@ -23,8 +23,8 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         is_outdated.then(|| {
             Finding::new(Warning, problem)
                 .about(member)
-                .cause("backups were turned off or failed while space was short, or most OMs had one while this OM was down, slow or failed to take one")
-                .effect("a restore from its backups may lose files: `ozone admin backup list` says which")
+                .cause("backups were turned off or failed while space was short, or a majority of the OMs took a backup while this OM was down, slow or unable to take one")
+                .effect("a restore from this OM's backups may lose files. Check the backups with `ozone admin backup list`")
                 .command("ozone admin backup create")
         })
     });

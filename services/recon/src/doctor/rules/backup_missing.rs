@@ -41,7 +41,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             Finding::new(if report.enabled { Warning } else { Notice }, problem)
                 .about(member)
                 .cause(cause)
-                .effect("if all members lose their metadata, the changes without a backup are lost. While backups fail, moved and deleted data keeps its space")
+                .effect("if all members lose their metadata, all changes since the last backup are lost. While backups fail, the space of moved and deleted data is not freed")
                 .command("ozone admin backup create"),
         )
     });

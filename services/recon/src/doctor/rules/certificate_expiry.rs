@@ -14,7 +14,7 @@ const AUTHORITY_NOTICE_MS: u64 = 60 * DAY_MS;
 const SERVER_NOTICE_MS: u64 = 7 * DAY_MS;
 /// A server renews its certificate when a third of its lifetime is left, unless the grace period is shorter.
 const OVERDUE_DIVISOR: u64 = 4;
-const EFFECT: &str = "new connections will be refused from then on";
+const EFFECT: &str = "new connections will be refused once the certificate has expired";
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let servers = super::servers(seen);

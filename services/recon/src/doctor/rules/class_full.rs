@@ -23,10 +23,10 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             Finding::new(Notice, format!("{} of the class {class} are on {other}", size(spilled)))
                 .about(class)
                 .cause(match seen.disks().any(|(_, disk)| disk.ssd == class.is_ssd()) {
-                    true => format!("the class {class} was full, too few hosts or zones have it, or a disk has got another class"),
+                    true => format!("the class {class} was full, too few hosts or zones have disks of that class, or the class of a disk was changed"),
                     false => format!("no disk has the class {class}"),
                 })
-                .effect("this data is as safe as before. It returns by itself when its class has room")
+                .effect("this data is as safe as before. It moves back automatically when disks of its class have room")
                 .command(format!("ozone disk add '{prefix}DIR'   # on the hosts that `ozone status` shows without room"))
         })
     };

@@ -10,12 +10,12 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         return Vec::new();
     };
     let problem = format!(
-        "the leading OM doubts its clock for another {}",
+        "the OM leader does not trust its clock for another {}",
         time(om.clock_doubt_ms)
     );
     let finding = Finding::new(Warning, problem)
-        .cause("that clock has jumped by over a day, or the OMs were down that long")
-        .effect("the trash and abandoned uploads stay longer. Check the date on that host before you confirm it: a wrong one deletes data early")
+        .cause("the leader's clock has jumped by more than a day, or the OMs were down for that long")
+        .effect("the trash and abandoned uploads are cleaned up later than usual. Check the date on the leader's host before you confirm the clock, because a wrong date causes data to be deleted early")
         .command("ozone admin om confirm-clock");
     vec![finding]
 }

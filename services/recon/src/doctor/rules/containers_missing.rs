@@ -14,7 +14,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let finding = missing.map(|sample| {
         Finding::new(Critical, format!("there is no copy of {}", containers(sample)))
             .cause(lost_copies(seen))
-            .effect("reads of their files wait while a copy may return, or enough units to decode one, and otherwise fail with EIO. `ozone admin fsck` names them, and `ozone admin container abandon` accepts the loss")
+            .effect("reads of the affected files wait as long as a copy, or enough erasure-coded shards, may still come back. Otherwise they fail with EIO. `ozone admin fsck` lists the files, and `ozone admin container abandon` accepts the loss")
             .command(format!("ozone admin container info {}", sample.ids.first().unwrap_or(&0)))
     });
     finding.into_iter().collect()

@@ -15,8 +15,8 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 containers(sample)
             ),
         )
-        .cause("SCM has lost changes, as after a restore from an old copy of its directories")
-        .effect("their files are unreadable until SCM has begun a new epoch and adopted them")
+        .cause("SCM has lost changes, for example after a restore from an old copy of its directories")
+        .effect("the files in these containers are unreadable until SCM has begun a new epoch and adopted the containers")
         .command("ozone admin safemode status --verbose")
     });
     finding.into_iter().collect()

@@ -29,7 +29,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         )
         .about(bucket)
         .cause(conversion.failure.clone())
-        .effect("the data keeps its present redundancy and disk use. The OM tries again")
+        .effect("the data keeps its current redundancy and disk usage. The OM will retry the conversion")
         .command(format!("ozone admin compact {}", quoted(bucket)))
     };
     let failing = seen.conversions().filter(|(_, it)| !it.failure.is_empty());

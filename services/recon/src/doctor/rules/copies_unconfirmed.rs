@@ -29,11 +29,11 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         },
         Some(Err(failure)) => (
             "the data".to_owned(),
-            format!("the count has failed: {failure}"),
+            format!("counting the copies has failed: {failure}"),
         ),
         None => (
             "the data".to_owned(),
-            "SCM is still counting them".to_owned(),
+            "SCM is still counting the copies".to_owned(),
         ),
     };
     vec![
@@ -42,7 +42,9 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             format!("not all copies of {subject} are confirmed"),
         )
         .cause(cause)
-        .effect("the data may survive fewer failures than it should. Stop no further datanode")
+        .effect(
+            "the data may survive fewer failures than it should. Do not stop any more datanodes",
+        )
         .command("ozone admin datanode list"),
     ]
 }
@@ -62,7 +64,7 @@ fn cause_of(seen: &Observation, survey: &Survey) -> String {
         .and_then(|it| it.ids.first())
     {
         Some(id) if all_answer => format!(
-            "only datanodes that have left the cluster may have the last writes of container {id}. Start one of them, or \
+            "the last writes of container {id} may exist only on datanodes that have left the cluster. Start one of them, or \
              accept that loss with `ozone admin container abandon --force {id}`"
         ),
         _ => lost_copies(seen),

@@ -4,8 +4,9 @@ use crate::cluster::Observation;
 use crate::doctor::Finding;
 use crate::doctor::Severity::{Critical, Warning};
 
-const TAKES_COPY: &str = "another member serves, and this one takes a new copy, which needs room beside the old database";
-const NEEDS_PEER: &str = "It takes a new copy as soon as a healthy member leads: start one";
+const TAKES_COPY: &str = "another member serves requests while this one downloads a new copy, which needs disk space in addition to the old database";
+const NEEDS_PEER: &str =
+    "Start a healthy member. As soon as that member is the leader, this one downloads a new copy";
 const NEEDS_BACKUP: &str =
     "No other member has a copy: restore a backup, or copy the readable data to a new cluster";
 
@@ -29,7 +30,10 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             let (severity, effect) = if has_source {
                 (Warning, TAKES_COPY.to_owned())
             } else if report.members.len() > 1 {
-                (Critical, format!("{failing} fail here. {NEEDS_PEER}"))
+                (
+                    Critical,
+                    format!("{failing} fail on this member. {NEEDS_PEER}"),
+                )
             } else {
                 (Critical, format!("{failing} fail. {NEEDS_BACKUP}"))
             };

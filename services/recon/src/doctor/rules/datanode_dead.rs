@@ -16,9 +16,9 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         Finding::new(Warning, format!("{node} is dead"))
             .about(node)
             .cause(format!("it has sent no heartbeat for {}, which is more than ozone.scm.dead.node.interval", time(node.0.silent_ms)))
-            .effect("its copies count as lost, and SCM replaces them where it can. Start it again, or give it up. `ozone admin datanode status decommission` then shows the remaining work")
+            .effect("its copies count as lost, and SCM replaces them where it can. Start the datanode again, or decommission it. `ozone admin datanode status decommission` then shows the remaining work")
             .command(format!("ozone admin datanode decommission {}", node.uuid()))
-            .action("Give it up", Action::Decommission { datanode: node.uuid().to_owned() })
+            .action("Decommission it", Action::Decommission { datanode: node.uuid().to_owned() })
     })
     .collect()
 }

@@ -18,7 +18,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             Finding::new(Warning, format!("{node} has sent no heartbeat for {}", time(node.0.silent_ms)))
                 .about(node)
                 .cause("its process is stopped or paused, or it cannot reach SCM")
-                .effect(format!("reads use the other copies or units, if enough are left. SCM replaces its copies in {left}"))
+                .effect(format!("reads use the other copies or shards, if enough are left. Unless the datanode returns, SCM starts to replace its copies in {left}"))
                 .command(super::control(seen, "restart", "datanode", node))
         })
         .collect()

@@ -9,11 +9,16 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let failed = heard.filter_map(|node| Some((node, seen.probe_failure(node)?)));
     failed
         .map(|(node, failure)| {
-            Finding::new(Warning, format!("{node} cannot be reached for data"))
-                .about(node)
-                .cause(failure)
-                .effect("its copies do not count, and new data may get too few")
-                .command(super::show_log(seen, "datanode", node))
+            Finding::new(
+                Warning,
+                format!("{node} cannot be reached for reads and writes"),
+            )
+            .about(node)
+            .cause(failure)
+            .effect(
+                "the copies on this datanode are not counted, and new data may get too few copies",
+            )
+            .command(super::show_log(seen, "datanode", node))
         })
         .collect()
 }

@@ -6,7 +6,7 @@ use crate::doctor::Severity::Warning;
 
 const EFFECT: &str = "files may have lost data, and no space is freed";
 const LOST_DECISIONS: &str =
-    ". SCM has forgotten recent decommissions and maintenances: repeat them";
+    ". SCM has lost recent decommission and maintenance requests, so repeat them";
 
 pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let suspension = seen.status().and_then(|status| status.suspension.as_ref());

@@ -16,7 +16,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             )
             .about_disk(node, &disk.location)
             .cause(format!("the datanode reports: {}", disk.failure))
-            .effect("its copies count as lost, and SCM replaces them where it can. The datanode uses a new or remounted disk there without a restart")
+            .effect("its copies count as lost, and SCM replaces them where it can. If you mount a new disk or the same one at that path, the datanode uses it without a restart")
             .command(format!(
                 "ozone disk replace {}   # on the host of {node}, after mounting a new disk there",
                 super::quoted(&disk.location)

@@ -24,7 +24,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             )
             .about_disk(node, &disk.location)
             .cause(format!(
-                "it loses {} a day, and has {} left; {}",
+                "its free space shrinks by {} a day, and {} is left; {}",
                 size(disk.daily_growth),
                 size(disk.remaining),
                 space_owner(disk)

@@ -18,11 +18,11 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let (severity, effect) = match with_room.len() < copies {
         true => (
             Critical,
-            "writes fail with ENOSPC. Reading and deleting work. `ozone disk add` adds a disk",
+            "writes fail with ENOSPC. Reads and deletions still work. `ozone disk add` adds a disk",
         ),
         false => (
             Warning,
-            "it takes no new data, and the other disks fill faster. `ozone disk add` adds a disk",
+            "this disk accepts no new data, so the other disks fill faster. `ozone disk add` adds a disk",
         ),
     };
     working()
@@ -34,7 +34,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             )
             .about_disk(node, &disk.location)
             .cause(format!(
-                "{}; {} stay free for hdds.datanode.volume.min.free.space",
+                "{}; {} is reserved by hdds.datanode.volume.min.free.space",
                 space_owner(disk),
                 size(disk.reserved)
             ))

@@ -18,7 +18,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             Finding::new(Warning, format!("the disk {disk} of {node} hangs"))
                 .about_disk(node, disk)
                 .cause("no operation on it has completed for over a second: the device is failing, frozen or overloaded")
-                .effect("data with three copies is served by the others. Calls for data with one copy wait")
+                .effect("data with three copies is served from the other copies. Requests for data with only one copy wait")
                 .command(format!("dmesg --level=err,warn | tail; iostat -x 1 3   # on the host of {node}"))
         })
         .collect()

@@ -32,11 +32,11 @@ fn finding(seen: &Observation) -> Option<Finding> {
     let finding = Finding::new(Notice, format!("the loss of the {level} {name} can lose data"))
         .about(name)
         .cause(format!(
-            "it has {} of {}. Copies need two {level}s that can each hold all data once, and stripes need three or four",
+            "this {level} has {} of the cluster's {}. Replication needs two {level}s that can each hold one copy of all data, and erasure coding needs three or four",
             size(bytes(largest)),
             size(bytes(map.nodes()))
         ))
-        .effect(format!("that data is also unreadable while the {level} is down. It spreads by itself once the other {level}s have more hosts"))
+        .effect(format!("that data is also unreadable while the {level} is down. It is redistributed automatically once the other {level}s have more hosts"))
         .command("ozone status");
     Some(finding)
 }

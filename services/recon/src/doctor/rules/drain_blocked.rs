@@ -15,10 +15,10 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             Finding::new(Warning, format!("the drain of {node} cannot finish"))
                 .about(node)
                 .cause("too few other datanodes are in service to take its copies")
-                .effect("it must not be switched off. Add a datanode, or take it back")
+                .effect("this datanode must not be switched off. Add another datanode, or return this one to service")
                 .command(format!("ozone admin datanode recommission {}", node.uuid()))
                 .action(
-                    "Take it back",
+                    "Return it to service",
                     Action::Recommission {
                         datanode: node.uuid().to_owned(),
                     },

@@ -31,7 +31,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         ""
     };
     let finding = Finding::new(Critical, problem)
-        .cause("the data was lost with its datanodes, is damaged, or was freed before the OM went back in time")
+        .cause("the data was lost with its datanodes, is damaged, or was freed before the OM was restored to an earlier state")
         .effect("reads of the lost parts fail with EIO. Bring the data back, or replace or delete the files and their snapshots")
         .command(format!("ozone admin fsck{depth}   # lists the files, and ends this finding if none is left"));
     vec![finding]

@@ -29,7 +29,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             .command("ozone admin compact /")
     } else {
         finding
-            .cause("it is in blocks that clients still write, or lies between ranges that snapshots or copies need")
+            .cause("the garbage is in blocks that clients are still writing, or between ranges that snapshots or file copies still need")
             .command("ozone admin compact --status")
     }]
 }

@@ -76,7 +76,7 @@ fn of_host(seen: &Observation, host: &HostInfo) -> Finding {
             format!("the removal of the host {address} is unfinished"),
         )
         .about(address)
-        .cause("`ozone host remove` still runs, or was interrupted")
+        .cause("`ozone host remove` is still running, or was interrupted")
         .command(format!("ozone host remove {address}"))
     } else {
         let names = Vec::from_iter(host.services.iter().map(|it| it.name.as_str())).join(", ");
@@ -88,14 +88,15 @@ fn of_host(seen: &Observation, host: &HostInfo) -> Finding {
         let silence = time(silences.min().unwrap_or(0));
         Finding::new(Warning, format!("the host {address} is down"))
             .about(address)
-            .cause(format!("its services ({names}) have been silent for at least {silence}: they are stopped, or the host is off or cut off"))
+            .cause(format!("its services ({names}) have been unresponsive for at least {silence}: they are stopped, or the host is off or disconnected"))
             .command(format!("ozone host start   # on {address}. If it is lost for good: ozone host remove {address}"))
     };
     finding.effect(effect(seen, host))
 }
 
 fn effect(seen: &Observation, host: &HostInfo) -> String {
-    let mut parts = vec!["the cluster survives fewer failures, so stop no further host".to_owned()];
+    let mut parts =
+        vec!["the cluster survives fewer failures, so do not stop any more hosts".to_owned()];
     if host.services.iter().any(|it| it.name == "s3g") {
         parts.push("S3 clients need another gateway".to_owned());
     }

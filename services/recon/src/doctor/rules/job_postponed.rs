@@ -10,19 +10,19 @@ fn describe(job: &str) -> (String, &'static str) {
     let work = match job {
         "TakeScheduledSnapshots" | "CreateSnapshotRequest" => {
             return (
-                "scheduled snapshots go without the unsent changes of a mount".to_owned(),
-                "they have only the committed data. Jobs evict no client",
+                "scheduled snapshots lack changes that a mount has not sent yet".to_owned(),
+                "these snapshots contain only committed data. The OM does not evict a client for a background job",
             );
         }
         "ApplyLifecycle" => "lifecycle rules",
         "AdvanceRestore" => "a restore or a clone",
-        "InfoBucketRequest" => "the rounds of a mirror",
+        "InfoBucketRequest" => "the sync runs of a mirror",
         "DeleteKeyRequest" | "RenameKeyRequest" => "the emptying of the trash",
         other => other,
     };
     (
         format!("the OM postpones {work}"),
-        "the work waits until the mount has sent its changes. Jobs evict no client",
+        "the work waits until the mount has sent its changes. The OM does not evict a client for a background job",
     )
 }
 

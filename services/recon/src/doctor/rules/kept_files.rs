@@ -13,23 +13,23 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         let (bucket, gave_way) = (&report.bucket, report.gave_way.unwrap_or_default());
         let cause = match gave_way.shortage() {
             Shortage::Quota => {
-                "live files need their share of a quota: raise it to keep deleted files for longer"
+                "live files need the room under a quota: raise the quota to keep deleted files for longer"
             }
             Shortage::Space => {
                 "the disks of the cluster are nearly full: add disks to keep deleted files for longer"
             }
             Shortage::Extents => {
-                "a file had too many extents to be kept at its truncation: replace such files by a rename"
+                "a truncated file had too many extents to stay recoverable: replace such files by renaming a new file over them"
             }
             Shortage::Count | Shortage::None => {
-                "the bucket has reached the limit for the number of kept files"
+                "the bucket has reached the limit for the number of recoverable files"
             }
         };
         let count = counted(gave_way.count, "deleted file");
-        let finding = Finding::new(Notice, format!("{bucket} has dropped {count} early"))
+        let finding = Finding::new(Notice, format!("{bucket} has purged {count} early"))
             .about(bucket)
             .cause(cause)
-            .effect("`ozone undelete` cannot bring back the oldest. This notice ends a day after the last")
+            .effect("`ozone undelete` cannot restore the oldest deleted files. This notice disappears one day after the last early purge")
             .command(format!("ozone sh bucket info {bucket}"));
         findings.push(finding);
     }

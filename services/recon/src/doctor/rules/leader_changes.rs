@@ -30,21 +30,22 @@ fn finding(seen: &Observation, service: Service) -> Option<Finding> {
     let last = time(changes.iter().map(|(_, it)| it.age_ms).min()?);
     let terms = BTreeSet::from_iter(changes.iter().map(|(_, it)| it.term));
     let (count, window) = (counted(terms.len() as u64, "time"), time(WINDOW_MS));
-    let problem =
-        format!("the {service}s have changed their leader {count} in {window}, last {last} ago");
+    let problem = format!(
+        "the {service}s have changed their leader {count} in {window}, most recently {last} ago"
+    );
     let losses = Vec::from_iter(changes.iter().filter(|(_, it)| it.lost));
     let unit = service.word();
     let finding = match losses.iter().min_by_key(|(_, it)| it.age_ms) {
         None => Finding::new(Notice, problem)
             .about(service)
-            .cause("a leader has stopped, or has handed over")
+            .cause("a leader has stopped, or has handed its role to another member")
             .command(format!("ozone admin {unit} roles")),
         Some((member, loss)) => {
             let is_unstable = losses.len() >= WARNING_LOSSES && loss.age_ms < CALM_MS;
             let count = counted(losses.len() as u64, "time");
             Finding::new(if is_unstable { Warning } else { Notice }, problem)
                 .about(service)
-                .cause(format!("a running leader has lost its role {count}, last {member}: it was paused or cut off, or lacked CPU"))
+                .cause(format!("a running leader has lost its role {count}, most recently {member}: it was paused, disconnected or short of CPU"))
                 .command(format!("uptime; {}", super::show_log(seen, unit, member)))
         }
     };

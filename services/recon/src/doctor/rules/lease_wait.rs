@@ -16,7 +16,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 Some(_) => {
                     "the mount returns, or the OM evicts it after ozone.om.session.eviction.timeout"
                 }
-                None => "the mount has sent its changes. The OM evicts no live client by itself",
+                None => "the mount has sent its changes. The OM does not automatically evict a client that still responds",
             };
             Finding::new(
                 Warning,

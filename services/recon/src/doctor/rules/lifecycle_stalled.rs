@@ -19,19 +19,19 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
 }
 
 fn finding(stall: &LifecycleStall) -> Option<Finding> {
-    const EFFECT: &str = "data that is due is neither deleted nor converted";
+    const EFFECT: &str = "data is not deleted or converted when the rules require it";
     Some(match stall.cause.as_ref()? {
         Cause::Disabled(_) => Finding::new(Notice, "lifecycle rules exist, but are turned off")
-            .cause("the leading OM runs with ozone.lifecycle.service.enabled=false")
+            .cause("the OM leader runs with ozone.lifecycle.service.enabled=false")
             .effect(EFFECT)
             .command("ozone admin om roles"),
-        Cause::ClockPauseMs(rest_ms) => Finding::new(Warning, format!("lifecycle rules pause for another {}", time(*rest_ms)))
-            .cause("the clock of the leading OM has jumped by over a day, or the OMs were down that long")
-            .effect("nothing expires. Check the date on that host before you confirm it: a wrong one deletes data early")
+        Cause::ClockPauseMs(rest_ms) => Finding::new(Warning, format!("lifecycle rules are paused for another {}", time(*rest_ms)))
+            .cause("the OM leader's clock has jumped by more than a day, or the OMs were down for that long")
+            .effect("nothing expires. Check the date on the leader's host before you confirm the clock, because a wrong date causes data to be deleted early")
             .command("ozone admin om confirm-clock"),
         Cause::Failure(failure) => {
             let severity = if stall.age_ms < WARNING_AGE_MS { Notice } else { Warning };
-            let problem = format!("lifecycle rules have failed for {}, now in {}", time(stall.age_ms), failure.bucket);
+            let problem = format!("lifecycle rules have been failing for {}, currently in {}", time(stall.age_ms), failure.bucket);
             Finding::new(severity, problem)
                 .about(&failure.bucket)
                 .cause(failure.error.clone())

@@ -77,8 +77,9 @@ fn finding(server: &str, links: &Links) -> Option<Finding> {
         1 => format!("a link of {server} is slow"),
         count => format!("{count} links of {server} are slow"),
     };
-    let cause =
-        format!("a round trip takes {times}: the link is long or full, or a host lacks CPU");
+    let cause = format!(
+        "a round trip takes {times}: the servers are far apart, the network is congested, or a host is short of CPU"
+    );
     let finding = Finding::new(*severity, problem)
         .about(server)
         .cause(cause)

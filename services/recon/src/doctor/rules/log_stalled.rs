@@ -15,7 +15,10 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         .map(|(member, report)| {
             let (severity, effect) = match member.leads {
                 true => (Critical, "all changes wait"),
-                false => (Warning, "it falls behind, and cannot replace the leader"),
+                false => (
+                    Warning,
+                    "this member falls behind, and cannot take over from the leader",
+                ),
             };
             Finding::new(
                 severity,

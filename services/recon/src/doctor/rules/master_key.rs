@@ -13,7 +13,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             let finding = Finding::new(Critical, format!("{member} cannot unwrap {keys}"))
                 .about(member)
                 .cause(format!("key {}: {}", first.name, first.problem))
-                .effect("reads and writes of their files fail at this OM, at the latest after its restart")
+                .effect("reads and writes of files that use these keys fail on this OM, at the latest after it restarts")
                 .command("ozone admin encryption list");
             Some(finding)
         })

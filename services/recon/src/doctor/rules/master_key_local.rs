@@ -14,7 +14,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     };
     let keys = counted(count, "encryption key");
     let finding = Finding::new(Notice, format!("the cluster itself stores the master key of {keys}"))
-        .cause("neither ozone.om.encryption.key.file nor a KMS was set at the creation or the last rotation")
+        .cause("neither ozone.om.encryption.key.file nor a KMS was configured when these keys were created or last rotated")
         .effect("encryption protects only the disks of datanodes: OMs, SCMs and their backups hold the master key")
         .command("ozone admin encryption list");
     vec![finding]

@@ -23,7 +23,7 @@ fn of_member(seen: &Observation, member: &Member) -> Option<Finding> {
         (total + 1, running + usize::from(other.report.is_ok()))
     });
     let effect = match running > total / 2 + 1 {
-        true => format!("none yet: {running} of {total} run"),
+        true => format!("none yet, because {running} of the {total} members are running"),
         false => format!(
             "none yet, but the service stops if one more {} fails",
             member.service

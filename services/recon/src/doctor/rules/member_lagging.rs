@@ -19,7 +19,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             Finding::new(Warning, format!("{member} does not follow the leader"))
                 .about(member)
                 .cause(cause)
-                .effect("the service survives one failure less")
+                .effect("the service tolerates one failure fewer than usual")
                 .command(super::show_log(seen, unit, member))
         })
         .collect()

@@ -22,12 +22,12 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             let (severity, effect) = match (member.service, dir.available < FULL) {
                 (Service::Om, true) => (
                     Critical,
-                    "unless most OMs have room, new files fail with ENOSPC. Reading and deleting work",
+                    "unless a majority of the OMs have room, creating files fails with ENOSPC. Reads and deletions still work",
                 ),
-                (Service::Om, false) => (Warning, "new files will soon fail with ENOSPC"),
+                (Service::Om, false) => (Warning, "creating files will soon fail with ENOSPC"),
                 (Service::Scm, is_full) => (
                     if is_full { Critical } else { Warning },
-                    "it exits when its log cannot grow",
+                    "this SCM exits when its log cannot grow",
                 ),
             };
             Finding::new(

@@ -29,13 +29,13 @@ fn finding(om: &LeaderReport, mirror: &MirrorLag) -> Finding {
         );
         let finding = Finding::new(Warning, problem)
             .about(bucket)
-            .effect("the target has older copies or none. Each round names and retries them");
+            .effect("the target has an older version of these files, or none. Each sync run lists them and tries again");
         return match mirror.is_target {
             true => finding
-                .cause("they are unreadable at the source, or exceed the target's quota")
+                .cause("the files are unreadable at the source, or exceed the target's quota")
                 .command(format!("ozone mirror status {bucket}")),
             false => finding
-                .cause("they are unreadable in this cluster, or damaged in the S3 store")
+                .cause("the files are unreadable in this cluster, or damaged in the S3 store")
                 .command("ozone admin fsck --deep"),
         };
     }
@@ -46,23 +46,23 @@ fn finding(om: &LeaderReport, mirror: &MirrorLag) -> Finding {
             .cause(format!(
                 "the hold on its snapshot {snapshot} has been released"
             ))
-            .effect("the next round needs that snapshot. Delete it only to end the mirror")
+            .effect("the next sync run needs that snapshot. Delete it only if you want to end the mirror")
             .command(format!(
                 "ozone sh snapshot hold {bucket} {snapshot} --name {hold}"
             ));
     }
-    let finding = finding
-        .cause("`ozone mirror run` has stopped, fails, or is too slow for ozone.om.mirror.max.lag");
+    let finding = finding.cause(
+        "`ozone mirror run` has stopped, is failing, or is too slow for ozone.om.mirror.max.lag",
+    );
     if mirror.is_target {
         return finding
-            .effect("a failover would lose the later changes")
+            .effect("a failover would lose the changes since the last complete sync run")
             .command(format!("ozone mirror status {bucket}"));
     }
     let held = om.snapshots.iter().find(|it| it.bucket == *bucket);
     finding
         .effect(format!(
-            "the target lacks the later changes, and the bucket's snapshots hold {}. \
-             Run the mirror again, or end it: release and delete its snapshot",
+            "the target lacks the changes since the last complete sync run, and the bucket's snapshots hold {}. Run the mirror again, or end it by releasing and deleting its snapshot",
             size(held.map_or(0, |it| it.bytes))
         ))
         .command(format!("ozone sh snapshot info {bucket} {snapshot}"))

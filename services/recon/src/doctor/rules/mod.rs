@@ -267,11 +267,11 @@ fn why_not_returned(seen: &Observation, session: u64) -> String {
     let holder = seen.client(session);
     match silence(seen, session) {
         Some(ms) => format!(
-            "{holder} may have unsent changes, and has been silent for {}",
+            "{holder} may have unsent changes, and has been unresponsive for {}",
             time(ms)
         ),
         None => format!(
-            "{holder} is alive, but does not finish a recall: it may be unable to reach the datanodes"
+            "{holder} is responding, but does not finish a recall of its delegation: it may be unable to reach the datanodes"
         ),
     }
 }
@@ -298,7 +298,7 @@ fn foreign_bytes(disk: &StorageReport) -> u64 {
 
 fn space_owner(disk: &StorageReport) -> String {
     format!(
-        "its blocks take {} and other files {} of {}",
+        "the datanode's blocks use {} and other files use {}, out of {}",
         size(disk.used),
         size(foreign_bytes(disk)),
         size(disk.capacity)

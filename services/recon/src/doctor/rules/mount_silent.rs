@@ -26,7 +26,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 false => (
                     Warning,
                     format!(
-                        "it keeps {}. A client that needs them waits until the OM evicts the mount",
+                        "the mount still holds {}. A client that needs them waits until the OM evicts the mount",
                         held.join(" and ")
                     ),
                 ),
@@ -40,7 +40,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 ),
             )
             .about(&mount.description)
-            .cause("its process is paused or killed, or its host is suspended or cut off")
+            .cause("its process is paused or killed, or its host is suspended or disconnected")
             .effect(effect)
             .command(evict(mount.session))
         })

@@ -35,7 +35,7 @@ fn of_service(seen: &Observation, service: Service) -> Option<Finding> {
                     "{empty} of {} members have lost their data, so {survivor} has no quorum",
                     members.len()
                 ))
-                .effect("the service is down until a survivor becomes its only member")
+                .effect("the service is down until you recover it with a surviving member as its only member")
                 .command(format!(
                     "{recover}   # on the host of {survivor}, after stopping all {service}s"
                 )),
@@ -48,7 +48,7 @@ fn of_service(seen: &Observation, service: Service) -> Option<Finding> {
         ),
         Some(failed) => (failures.join("; "), super::restart(seen, failed)),
         None => (
-            "all members run, but elect no leader: they cannot reach one another, their logs conflict, or an election is in progress".to_owned(),
+            "all members are running, but have not elected a leader: they cannot reach one another, their logs conflict, or an election is in progress".to_owned(),
             super::show_log(seen, service.word(), "each member"),
         ),
     };

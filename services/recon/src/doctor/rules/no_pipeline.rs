@@ -62,7 +62,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let finding = Finding::new(Critical, "no pipeline is open for new data").cause(cause);
     vec![
         finding
-            .effect("files of over a few KiB cannot be written")
+            .effect("files larger than a few KiB cannot be written")
             .command(command),
     ]
 }

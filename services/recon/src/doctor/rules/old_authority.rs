@@ -14,8 +14,8 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     });
     Vec::from_iter(old.map(|(member, _)| {
         Finding::new(Notice, format!("{member} still issues the certificates of release 0.5.0"))
-            .cause("the root has not renewed its sub-CA. If this lasts, the SCM with the root key is down, or that key is lost")
-            .effect("programs in Go refuse these certificates")
+            .cause("the root CA has not renewed this SCM's intermediate CA. If this persists, the SCM with the root key is down, or that key is lost")
+            .effect("programs written in Go reject these certificates")
             .command("ozone admin cert rotate   # if all SCMs run, and this lasts for a minute")
     }))
 }

@@ -13,7 +13,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         .map(|mount| {
             Finding::new(Notice, format!("{} runs an older release", mount.description))
                 .about(&mount.description)
-                .cause(format!("it has protocol {} instead of {CLIENT_VERSION}: it was not mounted again after an upgrade", mount.protocol))
+                .cause(format!("it has protocol {} instead of {CLIENT_VERSION}: it was not remounted after an upgrade", mount.protocol))
                 .effect("it lacks the fixes of this release")
                 .command("umount MOUNTPOINT && mount MOUNTPOINT   # on its host, after the upgrade there")
         })

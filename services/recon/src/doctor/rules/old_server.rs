@@ -35,7 +35,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             Finding::new(Notice, format!("{name} runs {release}, and this program is {VERSION}"))
                 .about(&name)
                 .cause("an upgrade is not finished")
-                .effect("features that all servers must support stay off, and this report may lack some of its problems")
+                .effect("features that all servers must support stay off, and this report may miss some problems of that server")
                 .command(format!("apt install ./ozone_*.deb && {restart}   # on the host of {name}"))
         })
         .collect()

@@ -30,7 +30,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 "it is off, its disk is slow or has failed, or it cannot reach the other members",
             )
             .effect(
-                "new data gets too few copies until it catches up, or SCM replaces the pipeline",
+                "new data gets too few copies until the datanode catches up, or SCM replaces the pipeline",
             )
             .command("ozone admin pipeline list")
         })

@@ -48,10 +48,10 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         let (level, domain, count, all, domains) = found.as_ref()?;
         // With two domains, one must have the majority.
         let (severity, remedy) = match domains {
-            2 => (Notice, format!("Put a manager into a third {level}")),
+            2 => (Notice, format!("Add a manager in a third {level}")),
             _ => (
                 Warning,
-                format!("Add a manager in another {level}, and then remove one here"),
+                format!("Add a manager in another {level}, and then remove one from this {level}"),
             ),
         };
         let finding = Finding::new(
@@ -59,7 +59,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             format!("{count} of the {all} {name} are in the {level} {domain}"),
         )
         .about(format_args!("{name} in {domain}"))
-        .cause("managers stay where they have joined")
+        .cause("the cluster does not move managers automatically")
         .effect(format!(
             "the loss of that {level} stops the cluster until it returns. {remedy}"
         ))

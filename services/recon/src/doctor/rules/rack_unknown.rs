@@ -20,8 +20,8 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let finding = |node| {
         Finding::new(Warning, format!("{node} has no rack, although others have one"))
             .about(node)
-            .cause("it does not set ozone.rack, and no table or script of SCM names it")
-            .effect(format!("SCM takes {DEFAULT_RACK} for a separate rack, so all copies may share a real one. Name its rack, and restart it"))
+            .cause("ozone.rack is not set on this datanode, and no topology table or script of SCM lists it")
+            .effect(format!("SCM treats {DEFAULT_RACK} as a separate rack, so all copies may end up in the same physical rack. Set the datanode's rack, and restart it"))
             .command("ozone admin printTopology --order")
     };
     seen.expected_datanodes()

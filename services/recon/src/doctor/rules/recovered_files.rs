@@ -25,7 +25,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         let finding = Finding::new(Warning, problem)
             .about(&mount.description)
             .cause("the mount was evicted before it had sent these files. Another client has changed them since, a lock was lost, or an operator has ended the session")
-            .effect("the files lack the changes that their programs have written. Each recovered file has those bytes, until its owner renames or removes it")
+            .effect("the original files lack changes that programs wrote to them. Each recovered file keeps those changes until its owner renames or removes it")
             .command("find MOUNTPOINT/VOLUME/BUCKET -name '.*.recovered-*'");
         findings.push(finding);
     }

@@ -59,14 +59,14 @@ fn finding(seen: &Observation) -> Option<Finding> {
     let free = Space::of(others.flat_map(|(_, disks)| disks).copied()).remaining;
     let problem = format!("too little space is left to repair the loss of {host}");
     let cause = format!(
-        "it stores {}, and the others have {} free",
+        "it stores {}, and the other hosts have {} free",
         size(lost.used),
         size(free)
     );
     let finding = Finding::new(Warning, problem)
         .about(host)
         .cause(cause)
-        .effect("a repair would fill the disks, and still lack copies. Add disks with `ozone disk add`, or delete data")
+        .effect("a repair would fill the disks before all copies are replaced. Add disks with `ozone disk add`, or delete data")
         .command("ozone admin namespace du --replica /");
     (free < lost.used).then_some(finding)
 }

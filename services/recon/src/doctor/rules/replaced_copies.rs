@@ -19,7 +19,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 format!("replaced directories take {bytes} beside {member}"),
             )
             .about(member)
-            .cause("they may hold the only copy of changes or keys, so nothing removes them")
+            .cause("a recovery, restore or reset left these directories behind. They may hold the only copy of changes or keys, so they are not removed automatically")
             .effect("they take space on the metadata disk")
             .command(format!(
                 "du -sh {}   # on its host; remove those that you no longer need",

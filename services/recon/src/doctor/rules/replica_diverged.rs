@@ -10,8 +10,8 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         .map(|(member, _)| {
             Finding::new(Warning, format!("the database of {member} differs from the others"))
                 .about(member)
-                .cause("its checksum is not that of the majority, as after a fault of its disk or memory")
-                .effect("it serves nothing until it has taken a new copy, which needs another member that leads")
+                .cause("its checksum differs from that of the majority, for example after a fault of its disk or memory")
+                .effect("this member serves no requests until it has downloaded a new copy, which requires another member to be the leader")
                 .command(format!("ozone admin {} checksum", member.service.word()))
         })
         .collect()

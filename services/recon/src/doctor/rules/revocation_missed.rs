@@ -28,7 +28,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             )
             .about(name)
             .cause("it cannot reach the security service of SCM's leader")
-            .effect("it still serves the holder of that certificate")
+            .effect("this server still accepts the revoked certificate")
             .command(format!(
                 "ozone getconf confKey ozone.scm.security.service.address   # on the host of {name}"
             ))

@@ -23,7 +23,7 @@ const WATCHED: [Watched; 2] = [
         some: (Warning, "S3 clients need another gateway"),
         all: (
             Critical,
-            "no gateway is left, so S3 requests fail. Mounts need none",
+            "no gateway is left, so S3 requests fail. Mounts are not affected",
         ),
     },
     Watched {

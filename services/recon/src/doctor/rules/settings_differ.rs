@@ -25,7 +25,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             Finding::new(Warning, format!("hosts have their own values of {}", subject(&overrides)))
                 .cause("the ozone-site.xml of a host overrides the settings of the cluster")
                 .effect(
-                    "rights, keys or backups depend on the host that serves. Store the value with `ozone config set`, \
+                    "permissions, keys or backups depend on which host serves a request. Store the value with `ozone config set`, \
                      remove it from those files, and restart",
                 )
                 .command("ozone config diff"),
@@ -41,7 +41,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
                 severity,
                 format!("a restart is pending for {}", subject(&pending)),
             )
-            .cause("a service reads its settings when it starts")
+            .cause("a service reads these settings only when it starts")
             .effect("the services in `ozone config diff` still use the old values")
             .command("ozone host restart --all"),
         );

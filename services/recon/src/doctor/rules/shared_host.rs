@@ -23,7 +23,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let finding = |(host, count)| {
         Finding::new(Warning, format!("{count} datanodes share the host {host}"))
             .about(host)
-            .cause("the other machines are too few or too small to take all but one copy")
+            .cause("there are too few other machines, or they are too small, to keep each copy on a different machine")
             .effect("the loss of this host can lose data or stop writes. Add hosts until there are three of similar size")
             .command("ozone status")
     };

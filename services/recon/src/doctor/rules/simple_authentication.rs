@@ -10,8 +10,8 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         .map(|(member, report)| {
             Finding::new(Warning, format!("{member} accepts Hadoop clients without authentication"))
                 .about(member)
-                .cause(format!("the key ozone.security.simple.networks lists {}", report.simple_networks))
-                .effect("each process there can act as any user, also as an administrator, and its traffic is not encrypted. Use Kerberos, or list only trusted hosts")
+                .cause(format!("the setting ozone.security.simple.networks lists {}", report.simple_networks))
+                .effect("any process in those networks can act as any user, including an administrator, and its traffic is not encrypted. Use Kerberos, or list only trusted hosts")
                 .command(format!("ozone getconf confKey ozone.security.simple.networks   # on the host of {member}"))
         })
         .collect()

@@ -22,7 +22,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let cause = format!(
         "ozone.server.default.replication is ONE, although {datanodes} datanodes are in service"
     );
-    let effect = "the loss of one disk loses data. Set this key and ozone.scm.min.replication to THREE, and restart the OMs and SCMs";
+    let effect = "the loss of one disk loses data. Change this setting and ozone.scm.min.replication to THREE, and restart the OMs and SCMs";
     let command =
         "ozone getconf confKey ozone.server.default.replication   # on the host of each OM";
     let finding = Finding::new(Warning, "new files are stored only once").cause(cause);

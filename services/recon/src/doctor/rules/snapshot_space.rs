@@ -20,7 +20,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         .map(|held| {
             let (bucket, name) = (&held.bucket, &held.largest);
             let freed = match held.largest_bytes {
-                0 => format!("several snapshots share them, of which {name} is the oldest"),
+                0 => format!("several snapshots share these files, of which {name} is the oldest"),
                 bytes => format!("deleting {name} frees {}", size(bytes)),
             };
             let finding = Finding::new(

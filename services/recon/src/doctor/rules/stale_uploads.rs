@@ -13,7 +13,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
             Finding::new(Notice, format!("{} has {}", uploads.bucket, counted(uploads.count, "unfinished upload")))
                 .about(&uploads.bucket)
                 .cause(format!("an S3 client began a multipart upload {} ago, and has neither completed nor aborted it", time(uploads.oldest_age_ms)))
-                .effect("the parts take space and quota, and no listing shows them, until a lifecycle rule aborts them, or without one until ozone.om.open.mpu.expire.threshold")
+                .effect("the uploaded parts use space and quota, but do not appear in object listings. They stay until a lifecycle rule aborts the upload or, without such a rule, until ozone.om.open.mpu.expire.threshold has passed")
                 .command(format!("aws s3api list-multipart-uploads --bucket {name}"))
         })
         .collect()

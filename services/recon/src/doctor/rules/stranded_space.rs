@@ -42,11 +42,11 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
         )
         .about(class)
         .cause(format!(
-            "the hosts, racks or zones are unequal, so only {} of files fit with {redundancy}",
+            "the hosts, racks or zones are unequal in size, so only {} of files fit with {redundancy}",
             size(usable.available)
         ))
         .effect(format!(
-            "`df` does not count it. {} would fit with further disks of {}",
+            "this space cannot be used, and `df` does not count it. {} would fit if you added disks of {}",
             size(fitting),
             named.join(", ")
         ))

@@ -36,9 +36,9 @@ fn finding(bucket: &str, pending: &PendingConversion) -> Option<Finding> {
         Finding::new(Notice, problem)
             .about(bucket)
             .cause(format!(
-                "they are stored as {from}, and are not yet converted to {to}"
+                "this data is stored as {from}, and has not yet been converted to {to}"
             ))
-            .effect("they stay less safe until then. New data waits for ozone.om.conversion.delay")
+            .effect("the data tolerates fewer failures until it is converted. New data is converted after ozone.om.conversion.delay")
             .command(format!("ozone admin compact {}", quoted(bucket)))
     })
 }

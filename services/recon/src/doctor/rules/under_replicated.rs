@@ -14,7 +14,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     let finding = short.map(|sample| {
         Finding::new(Warning, format!("there are too few copies of {}", containers(sample)))
             .cause(lost_copies(seen))
-            .effect("their data survives fewer failures. SCM copies or reconstructs it if another datanode has room")
+            .effect("the data in these containers survives fewer failures. SCM copies or reconstructs it if another datanode has room")
             .command("ozone admin container report")
     });
     finding.into_iter().collect()

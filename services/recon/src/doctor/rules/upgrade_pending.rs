@@ -10,7 +10,7 @@ pub(super) fn check(seen: &Observation) -> Vec<Finding> {
     }
     vec![
         Finding::new(Notice, "The upgrade is not finalized")
-            .cause("the servers keep to the formats of the previous release, so that it can still start")
+            .cause("the servers still write the formats of the previous release, so that you can roll back")
             .effect("features that need the new formats stay off")
             .command("ozone admin upgrade finalize"),
     ]

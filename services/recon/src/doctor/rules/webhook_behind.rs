@@ -29,7 +29,7 @@ fn lag(webhook: &WebhookReport) -> Option<Finding> {
     };
     let (name, bucket, lag) = (&webhook.name, &worst.bucket, time(worst.lag_ms));
     let cause = match worst.error.as_str() {
-        "" => "the receiver is slower than the writers",
+        "" => "the bucket changes faster than the receiver accepts events",
         error => error,
     };
     let finding = Finding::new(
