@@ -27,8 +27,8 @@ const ADDRESS_KEYS: [[&str; 2]; 2] = [
 /// Arguments of `ozone doctor`.
 #[derive(Args)]
 #[command(
-    after_help = "Healthy means that the datanodes have just confirmed all copies of the data, and that all servers follow.\n\
-                  Exit code: 0 healthy or only notices, 1 warning, 2 critical, 3 the check itself has failed."
+    after_help = "The cluster is healthy if the datanodes have just confirmed all copies of the data, and every server keeps up with its leader.\n\
+                  Exit code: 0 if the cluster is healthy or has only notices, 1 for a warning, 2 for a critical finding, 3 if the check itself failed."
 )]
 pub(crate) struct DoctorArgs {
     /// Prints JSON.
@@ -37,8 +37,8 @@ pub(crate) struct DoctorArgs {
     /// Prints the muted rules and their notices, instead of the other findings.
     #[arg(long)]
     muted: bool,
-    /// Writes a report without secrets to a new file: the findings, and this host's settings, metrics and logs. Exits with 0
-    /// if it is written. Default: ozone-report-HOST-TIME.txt.
+    /// Writes a report to a new file, with the findings and this host's settings, metrics and logs, but without secrets.
+    /// Exits with 0 if the report was written. Default: ozone-report-HOST-TIME.txt.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["json", "muted"])]
     pub(crate) bundle: Option<Option<PathBuf>>,
     #[command(subcommand)]
@@ -47,7 +47,8 @@ pub(crate) struct DoctorArgs {
 
 #[derive(Subcommand)]
 enum MuteCommand {
-    /// Hides the notices of a rule from the doctor, the console and the alerts. Warnings and critical findings stay.
+    /// Hides the notices of a rule from the doctor, the console and the alerts. Warnings and critical findings
+    /// still appear.
     Mute {
         /// The name of the rule, which the doctor prints in brackets after a finding.
         rule: String,

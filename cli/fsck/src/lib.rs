@@ -32,10 +32,11 @@ use self::saved::StateFile;
 /// Arguments of `ozone admin fsck`.
 #[derive(Args)]
 #[command(
-    after_help = "Exit code: 0 all data has its replicas, 1 replicas are missing or damaged or blocks are leaked or miscounted, 2 data is unreadable, 3 the check is incomplete."
+    after_help = "Exit code: 0 if all data has its replicas, 1 if replicas are missing or damaged or blocks are leaked or miscounted, 2 if data is unreadable, 3 if the check is incomplete."
 )]
 pub struct FsckArgs {
-    /// A volume, bucket, snapshot, directory or file, such as /vol/bucket/dir. Only / finds unreferenced blocks.
+    /// A volume, bucket, snapshot, directory or file, such as /vol/bucket/dir. Unreferenced blocks are found only
+    /// by a check of /.
     #[arg(default_value = "/")]
     pub path: String,
     /// Makes the datanodes verify all checksums. They repair the damage that they find.
@@ -44,22 +45,23 @@ pub struct FsckArgs {
     /// Deletes the leaked blocks, if the check is complete, all files are readable, and deletion is not suspended.
     #[arg(long, conflicts_with = "path")]
     delete_leaked: bool,
-    /// After a restore: lists the losses, resumes deletion, and exits with 0. Deletes all unreferenced blocks if all files are readable.
+    /// Use this after a restore. Lists the losses, resumes deletion, and exits with 0. If all files are readable, it also
+    /// deletes all unreferenced blocks.
     #[arg(long, conflicts_with_all = ["path", "delete_leaked"])]
     accept_losses: bool,
-    /// Makes --accept-losses refuse other losses than those of the check that has printed this digest.
+    /// Makes --accept-losses fail if the losses differ from those of the check that printed this digest.
     #[arg(long, value_name = "DIGEST", requires = "accept_losses")]
     plan: Option<String>,
     /// Prints the plan of --accept-losses, and changes nothing.
     #[arg(long, requires = "accept_losses")]
     dry_run: bool,
-    /// Saves the progress in this file, and continues from it if it exists. The end of the check removes it.
+    /// Saves the progress in this file, and continues from it if it exists. The file is removed when the check ends.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["delete_leaked", "accept_losses"])]
     resume: Option<PathBuf>,
     /// Prints JSON.
     #[arg(long)]
     pub json: bool,
-    /// Maximum number of names, extents and blocks per second.
+    /// Maximum number of directory entries, extents and blocks to check per second.
     #[arg(long, value_name = "N", default_value_t = 50_000, value_parser = clap::value_parser!(u32).range(1..))]
     rate: u32,
     /// Maximum bytes per second that all datanodes together read for --deep.
@@ -68,7 +70,7 @@ pub struct FsckArgs {
     /// How long a replica may take to catch up, before it counts as missing.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration_with_unit)]
     settle: Duration,
-    /// Maximum number of paths, and of unreferenced blocks, to list. The counts cover all.
+    /// Maximum number of paths, and of unreferenced blocks, to list. The totals include those that are not listed.
     #[arg(long, value_name = "N", default_value_t = 1000)]
     max_listed: usize,
 }

@@ -80,7 +80,7 @@ async fn finalize(
         )
     });
     let mut plan = format!(
-        "Finalization raises {}. Older releases then no longer start.",
+        "Finalization raises {}. After that, older releases can no longer start.",
         steps.collect::<Vec<_>>().join(" and ")
     );
     let client = people::connect(&config).await?;
@@ -89,11 +89,13 @@ async fn finalize(
         .differences;
     if !differences.is_empty() {
         let list = format!(
-            "The managers differ, and after the finalization the answer of most of them counts:\n{}",
+            "The managers disagree about the following. After the finalization, the majority's answer applies:\n{}",
             differences.join("\n")
         );
         if !dry_run && !accepts_differences {
-            bail!("nothing was changed. {list}\nMake them equal, or add --accept-differences");
+            bail!(
+                "nothing was changed. {list}\nMake the managers agree, or add --accept-differences"
+            );
         }
         plan = format!("{plan}\n{list}");
     }

@@ -46,7 +46,7 @@ use crate::daemon::blocking;
 /// The subcommands of `ozone host`.
 #[derive(Subcommand)]
 pub(crate) enum HostCommand {
-    /// Prints the command with which another host joins. Run this on a manager.
+    /// Creates a join token, and prints the command to run on the new host. Run this on a manager.
     Token(token::TokenArgs),
     /// Lists the hosts of the cluster, and their services. Run this on a manager.
     List {
@@ -54,7 +54,7 @@ pub(crate) enum HostCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Tells whether the OMs, the SCMs and all data stay available while a host is off.
+    /// Checks whether the OMs, the SCMs and all data stay available while a host is off.
     OkToStop(fleet::stop::OkToStopArgs),
     /// Removes a dead host from the cluster, or drains and removes a running one. Run this on another manager.
     Remove(fleet::remove::RemoveArgs),
@@ -68,23 +68,25 @@ pub(crate) enum HostCommand {
     },
     /// Sets this host up from its options and environment, and runs its services in the foreground. For containers.
     Run(foreground::RunArgs),
-    /// Lets the empty hosts of `ozone host run --managers` create their cluster, and waits for it. Needs OZONE_MANAGER_SECRET.
+    /// Tells new hosts that were started with `ozone host run --managers` to create their cluster, and waits until it
+    /// exists. Needs OZONE_MANAGER_SECRET.
     Create {
-        /// The first of --managers.
+        /// The first address in --managers.
         #[arg(default_value = "127.0.0.1")]
         manager: String,
     },
-    /// Starts services of this host, by default all.
+    /// Starts the given services of this host, or all of them.
     Start { services: Vec<Service> },
-    /// Stops services of this host, by default all. Warns if the cluster needs them.
+    /// Stops the given services of this host, or all of them. Warns if the cluster needs them.
     Stop { services: Vec<Service> },
-    /// Checks the settings, then stops and starts services of this host, by default all, and waits until they are ready.
+    /// Checks the settings, restarts the given services of this host or all of them, and waits until they are ready.
     Restart {
         services: Vec<Service>,
-        /// Restarts them on all hosts, one host at a time, while the cluster serves. Run this on a manager.
+        /// Restarts the services on all hosts, one host at a time, while the cluster stays available. Run this on a
+        /// manager.
         #[arg(long)]
         all: bool,
-        /// Also restarts a host that the cluster needs, such as its only manager. Clients wait meanwhile.
+        /// Also restarts a host that the cluster needs, such as its only manager. Clients wait during the restart.
         #[arg(long, requires = "all")]
         force: bool,
         /// Prints the result as JSON.
@@ -111,7 +113,7 @@ pub(crate) enum HostCommand {
     /// Runs a service, and restarts it after a failure.
     #[command(hide = true)]
     Supervise { service: Service },
-    /// Runs the further datanodes of `ozone up` until other hosts have their data.
+    /// Runs the additional datanodes of `ozone up` until other hosts have their data.
     #[command(hide = true)]
     Drain,
 }

@@ -38,19 +38,19 @@ pub(crate) struct PublicArgs {
     /// The name under which users reach S3, for the whole cluster. Default port: 9878.
     #[arg(long, value_name = "NAME[:PORT]")]
     public_name: Option<String>,
-    /// Likewise for the console. Default: the name of S3, and port 9888.
+    /// The name under which users reach the console. Default: the public name of S3, with port 9888.
     #[arg(long, value_name = "NAME[:PORT]")]
     console_name: Option<String>,
-    /// An address of this host on which S3 also listens, or 0.0.0.0. Default port: that of its name.
+    /// An address of this host on which S3 also listens, or 0.0.0.0. Default port: that of the public name.
     #[arg(long, value_name = "IP[:PORT]")]
     public_address: Option<String>,
-    /// Likewise for the console. Default: the IP address of S3.
+    /// An address of this host on which the console also listens. Default: the public IP address of S3.
     #[arg(long, value_name = "IP[:PORT]")]
     console_address: Option<String>,
-    /// Your certificate for the public names, and then its issuers, as PEM. This host keeps a copy.
+    /// A PEM file with your certificate for the public names, followed by its issuers. This host keeps a copy.
     #[arg(long, value_name = "FILE")]
     certificate: Option<PathBuf>,
-    /// The key of that certificate, if it is in another file.
+    /// The private key of the certificate, if it is in another file.
     #[arg(long, value_name = "FILE", requires = "certificate")]
     key: Option<PathBuf>,
 }

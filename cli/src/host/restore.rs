@@ -19,13 +19,13 @@ const SERVICES: [Service; 2] = [Service::Scm, Service::Om];
 
 #[derive(Args, Default)]
 pub(super) struct RestoreArgs {
-    /// After the loss of all managers: continues their cluster from the backups in this directory or S3 store.
+    /// Use this after the loss of all managers. Restores their cluster from the backups in this directory or S3 store.
     #[arg(long = "restore", value_name = "PLACE")]
     place: Option<String>,
-    /// The backup of SCM or of the OM. Repeat it for both. Default: the newest.
+    /// The SCM or OM backup to restore. Give the option twice to choose both. Default: the newest.
     #[arg(long = "backup", value_name = "ID", requires = "place")]
     ids: Vec<String>,
-    /// Restores although a later backup in that place shows that keys, users, permissions or issuers were revoked since.
+    /// Restores even if a later backup in the same place shows that keys, users, permissions or issuers were revoked since.
     #[arg(long, requires = "place")]
     undo_revocations: bool,
     /// Only checks the backups, and prints the plan.

@@ -14,7 +14,7 @@ use super::account::Tier;
 pub(crate) enum Service {
     Scm,
     Datanode,
-    /// The further datanodes of a cluster from `ozone up`.
+    /// The additional datanodes of a cluster that was created by `ozone up`.
     Drain,
     Om,
     S3g,

@@ -43,7 +43,7 @@ pub(crate) struct InitArgs {
 struct SetupArgs {
     #[command(flatten)]
     host: HostArgs,
-    /// Mounts the cluster on this directory, now and by /etc/fstab.
+    /// Mounts the cluster on this directory, and adds the mount to /etc/fstab.
     #[arg(long, value_name = "DIR")]
     mount: Option<PathBuf>,
     #[command(flatten)]
@@ -63,7 +63,7 @@ pub(crate) struct JoinArgs {
     /// The name or IP address of a manager.
     #[arg(value_name = "ADDRESS")]
     manager: String,
-    /// From `ozone init` or `ozone host token`; - reads it from standard input.
+    /// The join token from `ozone init` or `ozone host token`, or - to read it from standard input.
     token: String,
     #[command(flatten)]
     own: SetupArgs,

@@ -62,7 +62,8 @@ pub(super) struct HostArgs {
     /// Directory on a data disk, such as /srv/1 or '[SSD]/srv/2'. Repeat it for each disk. Default: hdds in --dir.
     #[arg(long = "disk", value_name = "DIR")]
     disks: Vec<DiskDir>,
-    /// The rack of this host, such as /rack1, or /hall2/rack1 with its zone. Data is spread over both, and read from the nearest.
+    /// The rack of this host, such as /rack1, or /hall2/rack1 with its zone. Data is spread across zones and racks,
+    /// and read from the nearest copy.
     #[arg(long, value_parser = parse_rack)]
     rack: Option<String>,
 }

@@ -21,7 +21,8 @@ const DEFAULT_VALIDITY: Duration = Duration::from_secs(24 * 3600);
 /// A kind of host.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Kind {
-    /// SCM, OM, datanode, S3 gateway and console. It administers the cluster, and may mount it.
+    /// A host that runs an SCM, an OM, a datanode, an S3 gateway and the console. It administers the cluster, and may
+    /// mount it.
     Manager,
     /// A datanode.
     Datanode,
@@ -45,7 +46,7 @@ impl Kind {
 /// Arguments of `ozone host token`.
 #[derive(Args)]
 pub(crate) struct TokenArgs {
-    /// The kind of the new host, or several.
+    /// The kind of the new host. Separate several kinds with commas.
     #[arg(required = true, value_delimiter = ',')]
     kinds: Vec<Kind>,
     /// Time until the token expires, such as 30m. Default: one day.

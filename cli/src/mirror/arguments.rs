@@ -8,52 +8,54 @@ use clap::{Args, Subcommand};
 use ozone_common::units::{parse_duration_with_unit, parse_size};
 use ozone_mirror::Protection;
 
-/// The verbs of `ozone mirror`.
+/// The subcommands of `ozone mirror`.
 #[derive(Debug, Subcommand)]
 pub(super) enum MirrorCommand {
     /// Sends the changes of a bucket to another cluster or to an S3 store.
     Run {
         #[command(flatten)]
         ends: Ends,
-        /// Keeps running, with this pause between rounds, such as 30s.
+        /// Keeps running, and pauses this long between sync runs, such as 30s.
         #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_unit)]
         every: Option<Duration>,
-        /// Without a common snapshot, also removes and replaces the entries that are newer at the target.
+        /// If the source and the target have no snapshot in common, also removes or replaces entries that are newer at the
+        /// target.
         #[arg(long)]
         discard_changes: bool,
         #[command(flatten)]
         options: RoundArgs,
     },
-    /// Copies the last complete round of a mirror into a new bucket.
+    /// Copies the last complete sync run of a mirror into a new bucket.
     Restore {
         #[command(flatten)]
         ends: Ends,
-        /// Takes an earlier round, as `status` lists it.
+        /// Restores an earlier sync run. `ozone mirror status` lists them as rounds.
         #[arg(long, value_name = "SNAPSHOT")]
         round: Option<String>,
     },
-    /// Reads the last complete round of the mirror from FROM to TO, and names the files that TO cannot serve.
+    /// Reads the last complete sync run of the mirror from FROM to TO, and lists the files that cannot be read at TO.
     Verify {
         #[command(flatten)]
         ends: Ends,
-        /// Sends those files again, in a new round.
+        /// Sends the unreadable files again, in a new sync run.
         #[arg(long)]
         repair: bool,
         #[command(flatten)]
         options: RoundArgs,
     },
-    /// Makes a bucket equal to one in an S3 store, compares both, and opens it for writes. Passes with --interim may precede that.
+    /// Copies a bucket from an S3 store, compares the copy with the source, and makes it writable. You can run passes
+    /// with --interim first.
     Import {
         #[command(flatten)]
         ends: Ends,
         #[command(flatten)]
         options: ImportArgs,
     },
-    /// Makes a target writable, in the state of its last complete round.
+    /// Makes a target writable, in the state of its last complete sync run.
     Failover {
         /// The bucket that has received the mirror.
         target: String,
-        /// Keeps a partial round, instead of rolling it back.
+        /// Keeps the changes of an incomplete sync run, instead of rolling them back.
         #[arg(long)]
         force: bool,
     },
@@ -61,11 +63,11 @@ pub(super) enum MirrorCommand {
     Failback {
         #[command(flatten)]
         ends: Ends,
-        /// Rolls back the changes of the source that were never mirrored. A snapshot keeps them.
+        /// Rolls back the changes at the source that were never mirrored. They are saved in a snapshot.
         #[arg(long)]
         discard_changes: bool,
     },
-    /// Shows the phase and the last complete round of a target.
+    /// Shows the phase and the last complete sync run of a target.
     Status {
         /// The bucket or the s3://bucket/prefix that receives the mirror.
         target: String,
@@ -82,13 +84,13 @@ pub(super) struct Ends {
     /// The ozone-site.xml of the cluster of FROM, instead of the usual configuration.
     #[arg(long, value_name = "FILE")]
     pub(super) from_conf: Option<PathBuf>,
-    /// The same for TO.
+    /// The ozone-site.xml of the cluster of TO, instead of the usual configuration.
     #[arg(long, value_name = "FILE")]
     pub(super) to_conf: Option<PathBuf>,
-    /// The most content to send in a second, such as 10MiB.
+    /// Maximum amount of file data to send per second, such as 10MiB.
     #[arg(long, value_name = "SIZE", value_parser = parse_bandwidth)]
     pub(super) bandwidth: Option<NonZeroU64>,
-    /// Goes without these protections of the source, instead of refusing a target that cannot hold them.
+    /// Continues without these protections of the source. By default, a target that cannot preserve them is refused.
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     pub(super) waive: Vec<Protection>,
 }
@@ -96,10 +98,11 @@ pub(super) struct Ends {
 /// The choices of how a target stores the rounds of a mirror.
 #[derive(Debug, Clone, Copy, Args)]
 pub(super) struct RoundArgs {
-    /// Allows encrypted files to reach an S3 store as plain text.
+    /// Allows encrypted files to be stored unencrypted in an S3 store.
     #[arg(long)]
     pub(super) decrypt: bool,
-    /// Keeps earlier rounds for this time, at most 100 of them. The target remembers it. The default is 7d, or 0s for a GDPR bucket.
+    /// Keeps up to 100 earlier sync runs for this long. The target remembers the value. The default is 7d, or 0s for a
+    /// GDPR bucket.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration_with_unit)]
     pub(super) keep_for: Option<Duration>,
 }
@@ -107,10 +110,11 @@ pub(super) struct RoundArgs {
 /// The options of one pass.
 #[derive(Debug, Args)]
 pub(super) struct ImportArgs {
-    /// Keeps the bucket read-only, for further passes. Otherwise this is the last pass, which needs a source without writers.
+    /// Keeps the bucket read-only, so that more passes can follow. Without this option, this is the last pass, and
+    /// nothing may write to the source during it.
     #[arg(long)]
     pub(super) interim: bool,
-    /// A file with the keys that MinIO omits from its listings, one in each line. It may be empty.
+    /// A file with the keys that MinIO omits from its listings, one per line. It may be empty.
     #[arg(long, value_name = "FILE")]
     pub(super) hidden_keys: Option<PathBuf>,
 }

@@ -183,8 +183,9 @@ pub(crate) async fn run(command: UserCommand, config: Config) -> Result<()> {
         UserCommand::Disable(args) => {
             let name = &args.user.name;
             set_disabled(name, true, objects).await?;
-            let text =
-                format!("Disabled {name}. The data stays. To undo this: ozone user enable {name}");
+            let text = format!(
+                "Disabled {name}. The user's data was not deleted. To undo this: ozone user enable {name}"
+            );
             review_made_keys(&args, ("disable", text), objects).await
         }
         UserCommand::Enable(Named { name, json }) => {
@@ -205,7 +206,9 @@ pub(crate) async fn run(command: UserCommand, config: Config) -> Result<()> {
                 .accounts()
                 .remove_identity(Holder::new(Kind::User, name))
                 .await?;
-            let text = format!("Removed {name}. The data stays, and the name stays disabled.");
+            let text = format!(
+                "Removed {name}. The user's data was not deleted, and the name stays disabled."
+            );
             review_made_keys(&args, ("remove", text), objects).await
         }
         UserCommand::Explain(args) => explain(args, objects, &config).await,
@@ -214,8 +217,8 @@ pub(crate) async fn run(command: UserCommand, config: Config) -> Result<()> {
             let mut lines = found.differences.clone();
             lines.push(match (lines.is_empty(), found.is_recorded) {
                 (true, _) => "The managers agree.",
-                (false, true) => "The answer of most managers counts.",
-                (false, false) => "Until the upgrade is finalized, the leader's answer counts. Then that of most managers does.",
+                (false, true) => "The answer of the majority of the managers applies.",
+                (false, false) => "Until the upgrade is finalized, the leader's answer applies. After that, the answer of the majority of the managers applies.",
             }.to_owned());
             output::either(
                 args.json,
@@ -283,7 +286,7 @@ async fn explain(args: ExplainArgs, objects: &Objects, config: &Config) -> Resul
     let user = objects.accounts().info_user(&request.user).await;
     let reply = objects.accounts().explain_access(request).await?;
     if user.is_ok_and(|it| it.uid.is_none() && it.s3_keys == 0 && it.row == Default::default()) {
-        report!("ozone: warning: this user has no record, key or account: check its name");
+        report!("ozone: warning: this user has no record, access key or account: check its name");
     }
     let mut lines = vec![
         format!("Groups: {}", listed(&reply.groups)),
@@ -329,9 +332,11 @@ async fn review_made_keys(
             .map(|it| [it.access_id.as_str(), it.user(), it.name()].map(str::to_owned));
         let table = output::table(["KEY", "USER", "NAME"], 0, rows);
         text += &match args.revoke_made_keys {
-            true => format!("\nDeleted the keys that {name} has made for others:\n{table}"),
+            true => {
+                format!("\nDeleted the access keys that {name} created for other users:\n{table}")
+            }
             false => format!(
-                "\n{name} has made these keys for others, and may know their secrets:\n{table}\n\
+                "\n{name} created these access keys for other users, and may know their secrets:\n{table}\n\
                  At most 500 are listed. To delete them all: ozone user {verb} {name} --revoke-made-keys"
             ),
         };
@@ -468,7 +473,7 @@ async fn issue(args: &AddArgs, user: &UserSummary, config: &Config) -> Result<Op
     .await?;
     ensure!(
         may_write,
-        "{} exists, and is no certificate of {name}: name another file with --certificate",
+        "{} exists, and is not a certificate of {name}: choose another file with --certificate",
         file.display()
     );
     // SCM would list a certificate that never reached its file.
@@ -477,7 +482,7 @@ async fn issue(args: &AddArgs, user: &UserSummary, config: &Config) -> Result<Op
         .await?
         .with_context(|| {
             let file = file.display();
-            format!("cannot write {file}: name another file with --certificate")
+            format!("cannot write {file}: choose another file with --certificate")
         })?;
     let options = ScmOptions::new(config.clone());
     ozone_scm::renew_or_issue(&options, CertificateFor::User(name.clone()), &file)

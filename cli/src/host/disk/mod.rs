@@ -32,7 +32,7 @@ pub(crate) enum DiskCommand {
     Add {
         /// An empty directory on the mounted disk, such as /srv/3 or '[SSD]/srv/3'.
         dir: String,
-        /// Restarts the datanode although clients must wait for its data meanwhile.
+        /// Restarts the datanode even if clients must wait for its data during the restart.
         #[arg(long)]
         force: bool,
         /// Prints JSON.
@@ -43,9 +43,10 @@ pub(crate) enum DiskCommand {
     Replace {
         /// The directory of the old disk.
         old: PathBuf,
-        /// The directory of the new disk, as for `add`, which takes a restart. Default: the new disk is mounted at OLD.
+        /// The directory of the new disk, as for `ozone disk add`. Giving it restarts the datanode. Omit it if the new
+        /// disk is mounted at OLD.
         new: Option<String>,
-        /// Restarts the datanode although clients must wait for its data meanwhile.
+        /// Restarts the datanode even if clients must wait for its data during the restart.
         #[arg(long)]
         force: bool,
         /// Prints JSON.

@@ -28,11 +28,11 @@ const SILENCE_MS: u64 = 15_000;
 pub(crate) struct RemoveArgs {
     /// An address from `ozone host list`.
     host: String,
-    /// Gives up a dead host although it may have the last copy of data. Begins to drain a running one although too few
+    /// Removes a dead host even if it may have the last copy of some data. Starts to drain a running host even if too few
     /// datanodes remain.
     #[arg(long)]
     force: bool,
-    /// Removes only this stopped service from the list. The host stays.
+    /// Removes only this stopped service from the list. The host stays in the cluster.
     #[arg(long, value_name = "NAME", value_parser = ["s3g", "recon"], conflicts_with = "force")]
     service: Option<String>,
     /// Prints JSON.

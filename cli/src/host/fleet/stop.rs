@@ -28,7 +28,9 @@ const PATIENCE: Duration = Duration::from_secs(15);
 
 /// Arguments of `ozone host ok-to-stop`.
 #[derive(Args)]
-#[command(after_help = "Exit code: 0 it may stop, 1 it must not, 3 the check itself has failed.")]
+#[command(
+    after_help = "Exit code: 0 if the host may stop, 1 if it must not, 3 if the check itself failed."
+)]
 pub(crate) struct OkToStopArgs {
     /// An address from `ozone host list`. Default: this host. Only a manager can ask about others.
     host: Option<String>,

@@ -31,23 +31,24 @@ const DEFAULTS_ALONE: [(&str, &str); 2] = [
 /// Arguments of `ozone host run`.
 #[derive(Args)]
 #[command(
-    after_help = "A manager needs a key for S3 in OZONE_ACCESS_KEY and OZONE_SECRET_KEY. With --managers, each host needs \
+    after_help = "A manager needs an S3 access key in OZONE_ACCESS_KEY and OZONE_SECRET_KEY. With --managers, each host needs \
     the secret of its kind: OZONE_MANAGER_SECRET, OZONE_DATANODE_SECRET, OZONE_CLIENT_SECRET or OZONE_ADMINISTRATOR_SECRET. \
-    A manager admits the kinds whose secrets it has. Other hosts also need OZONE_MANAGER_PUBLIC_KEY. \
-    Each start replaces ozone-site.xml in OZONE_CONF_DIR by the values of --set."
+    A manager lets a host join only if it has the secret for that kind. Other hosts also need OZONE_MANAGER_PUBLIC_KEY. \
+    Each start replaces ozone-site.xml in OZONE_CONF_DIR with the values of --set."
 )]
 pub(crate) struct RunArgs {
     /// The kind of this host.
     #[arg(long, value_enum, default_value = "manager")]
     kind: Kind,
-    /// The --address of each manager, or the absolute path of a file with them, which may grow at any time. The first
-    /// creates the cluster. Default: this host is the whole cluster.
+    /// The --address of each manager, or the absolute path of a file that lists them. You can add to the file at any time.
+    /// The first manager creates the cluster. Default: this host is the whole cluster.
     #[arg(long, value_delimiter = ',', value_name = "HOSTS")]
     managers: Vec<String>,
     /// For a manager: a file with the --address of each host of the kind datanode. It may change at any time.
     #[arg(long, value_name = "FILE", requires = "managers")]
     datanodes: Option<PathBuf>,
-    /// Does not wait for `ozone host create`. After the loss of all volumes, a new cluster then begins.
+    /// Creates the cluster without waiting for `ozone host create`. If all volumes are lost, the hosts then start a new,
+    /// empty cluster.
     #[arg(long, requires = "managers")]
     auto_create: bool,
     /// For a manager: the name under which users reach S3 and the console, as for `ozone host publish`.

@@ -19,7 +19,7 @@ const MIN_SECRET_LEN: usize = 32;
 /// A kind of host. Each has its own secret, so that a datanode cannot join as a manager.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Kind {
-    /// SCM, OM, datanode, S3 gateway and console.
+    /// A host that runs an SCM, an OM, a datanode, an S3 gateway and the console.
     Manager,
     /// A datanode.
     Datanode,

@@ -42,32 +42,32 @@ pub(crate) struct ConfigArgs {
 enum ConfigCommand {
     /// Lists the settings of the cluster.
     Get {
-        /// Prints only the value of this key, or else its default.
+        /// Prints only the value of this setting, or its default if it is not set.
         key: Option<String>,
     },
-    /// Checks and stores values, all or none, and names the services that need a restart.
+    /// Checks and stores settings, and lists the services that need a restart. If one value is invalid, none is stored.
     Set {
         /// See `ozone getconf list --describe` for the keys.
         #[arg(required = true, value_name = "KEY=VALUE")]
         pairs: Vec<String>,
-        /// Does not try the change with the services and the files of this host.
+        /// Skips checking the change against the services and files of this host.
         #[arg(long)]
         force: bool,
     },
-    /// Returns keys to their defaults.
+    /// Resets settings to their defaults.
     Unset {
         /// See `ozone config get` for the keys.
         #[arg(required = true)]
         keys: Vec<String>,
-        /// Does not try the change with the services and the files of this host.
+        /// Skips checking the change against the services and files of this host.
         #[arg(long)]
         force: bool,
     },
-    /// Lists the services that need a restart, and the keys that hosts override.
+    /// Lists the services that need a restart, and the settings that hosts override.
     Diff,
-    /// Lists the last changes, with their users and times.
+    /// Lists the most recent changes, with who made them and when.
     History {
-        /// Lists only the changes of this key.
+        /// Lists only the changes to this setting.
         key: Option<String>,
     },
 }

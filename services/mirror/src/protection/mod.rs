@@ -32,27 +32,28 @@ pub enum Protection {
     PublicAccessBlock,
     /// The object ownership.
     Ownership,
-    /// The keys of the bucket and of its files.
+    /// The encryption keys of the bucket and of its files.
     Encryption,
     /// Versioning, noncurrent versions and delete markers.
     Versions,
     /// Object lock, retentions and legal holds.
     Locks,
-    /// The check that the target's volume admits no further users, and that it and the bucket have no other owners.
+    /// The check that the target's volume allows no additional users, and that the target's volume and bucket have no
+    /// other owners.
     Volume,
-    /// Of an import: the lifecycle rules.
+    /// For imports: the lifecycle rules.
     Lifecycle,
-    /// Of an import: the CORS rules.
+    /// For imports: the CORS rules.
     Cors,
-    /// Of an import: the settings without a counterpart, such as notifications, quotas and the ACLs of objects.
+    /// For imports: the settings that have no equivalent here, such as notifications, quotas and the ACLs of objects.
     Settings,
-    /// Of an import: the unfinished multipart uploads.
+    /// For imports: the unfinished multipart uploads.
     Uploads,
-    /// Of an import: the objects that it names as skipped.
+    /// For imports: the objects that are reported as skipped.
     Objects,
-    /// Of an import: the keys and versions that MinIO does not list.
+    /// For imports: the keys and versions that MinIO does not list.
     HiddenKeys,
-    /// Of an import: the checksums, and the comparison of content with them or with ETags.
+    /// For imports: the checksums, and the comparison of content with them or with ETags.
     Digests,
 }
 

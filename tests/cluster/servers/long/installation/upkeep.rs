@@ -121,7 +121,10 @@ fn assert_administrators_need_no_restart(hosts: &Hosts) {
         hosts.refuses(1, &format!("{ANN} {line}"), reason);
     }
     let printed = hosts.run(1, "ozone user disable ann");
-    assert!(printed.contains("ann has made these keys"), "{printed}");
+    assert!(
+        printed.contains("ann created these access keys"),
+        "{printed}"
+    );
 }
 
 #[test]
