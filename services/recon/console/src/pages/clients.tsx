@@ -61,7 +61,11 @@ export function Clients() {
     <>
       <PageHead
         title="Clients"
-        note={isPaused ? 'Updates are paused.' : 'The last 5 to 10 seconds, the busiest first. Only disks count the copies.'}
+        note={
+          isPaused
+            ? 'Updates are paused.'
+            : 'The load of the last 5 to 10 seconds, busiest first. Only the figures for disks include copies.'
+        }
       >
         <Button onClick={() => setPaused(!isPaused)}>{isPaused ? 'Resume' : 'Pause'}</Button>
       </PageHead>

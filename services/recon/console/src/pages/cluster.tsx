@@ -39,7 +39,7 @@ const State = ({ of, otherwise }: { of: string; otherwise?: string }) => <Badge 
 const drain = ({ uuid, address }: Node) =>
   ask({
     title: `Drain ${address}`,
-    text: 'The cluster copies the containers of this datanode to others. Once it is decommissioned, you can remove it for good.',
+    text: 'The cluster copies the containers of this datanode to others. Once it is decommissioned, you can remove it permanently.',
     command: () => shell`ozone admin datanode decommission ${uuid}`,
     confirm: 'Drain',
     danger: true,
@@ -57,7 +57,7 @@ const maintain = ({ uuid, address }: Node) =>
         type: 'number',
         min: 1,
         optional: true,
-        hint: 'It returns to service after this time. Empty for no end.',
+        hint: 'The datanode returns to service after this time. Leave empty for no time limit.',
       },
     ],
     command: ({ hours }) => `ozone admin datanode maintenance ${hours && `--end ${hours} `}${uuid}`,
@@ -69,7 +69,7 @@ const maintain = ({ uuid, address }: Node) =>
 const recommission = ({ uuid, address }: Node) =>
   ask({
     title: `Return ${address} to service`,
-    text: 'The datanode takes new data again.',
+    text: 'The datanode accepts new data again.',
     command: () => shell`ozone admin datanode recommission ${uuid}`,
     confirm: 'Return to service',
     run: () => act({ action: 'recommission', datanode: uuid }).then(() => `${address} is in service.`),

@@ -41,7 +41,7 @@ const showCommands = ({ address }: Host) =>
         <p>Run them as root.</p>
         <TitledCommand title="Start its services, on that host" text="ozone host start" />
         <TitledCommand title="Check that it may stop, on a manager" text={shell`ozone host ok-to-stop ${address}`} />
-        <TitledCommand title="Remove it for good, on another manager" text={shell`ozone host remove ${address}`} />
+        <TitledCommand title="Remove it permanently, on another manager" text={shell`ozone host remove ${address}`} />
       </>
     ),
   });
@@ -94,15 +94,15 @@ export function Hosts() {
   const list = usePoll('hosts');
   return (
     <>
-      <PageHead title="Hosts" note="The hosts that run servers. Those that only mount are under Live, Clients." />
+      <PageHead title="Hosts" note="The hosts that run servers. Hosts that only mount the cluster are listed under Live, Clients." />
       <Card title="Hosts and services">
-        {list.data?.isComplete === false && <p class="obstacle">No SCM leads, so the list has only OMs and SCMs.</p>}
+        {list.data?.isComplete === false && <p class="obstacle">There is no SCM leader, so the list shows only OMs and SCMs.</p>}
         <Loaded of={list}>
           {({ hosts }) => <Table columns={HOSTS} rows={hosts} rowKey={(host) => host.address} empty="No host answers." />}
         </Loaded>
       </Card>
       {list.data?.isComplete && (
-        <Card title="Zones, racks and machines" note="Sizes count all copies.">
+        <Card title="Zones, racks and machines" note="Sizes include all copies.">
           <Topology domains={list.data.topology} />
         </Card>
       )}

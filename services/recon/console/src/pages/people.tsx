@@ -35,7 +35,7 @@ const showSecret = (user: string, { accessKey, secret }: Schema<'CreatedKey'>) =
 const createKey = (owner: string, onCreated: (user: string) => void) =>
   ask({
     title: 'Create a key',
-    text: 'A key gives the rights of its user to S3 clients, and to this console.',
+    text: 'An access key lets S3 clients and this console act with the permissions of its user.',
     fields: [{ name: 'user', label: 'User', value: owner }],
     command: ({ user }) => shell`ozone s3 createkey -u ${user}`,
     confirm: 'Create',
@@ -79,9 +79,17 @@ export const quotaFields = ({ spaceQuota, namesQuota }: Pick<Limits, 'spaceQuota
     label: 'Space',
     value: spaceQuota ? exactSize(spaceQuota) : '',
     optional: true,
-    hint: 'Such as 500 GiB. Every copy counts. Empty for no limit.',
+    hint: 'For example 500 GiB, counting all copies. Leave empty for no limit.',
   },
-  { name: 'names', label: namesLabel, value: namesQuota?.toString(), type: 'number', min: 1, optional: true, hint: 'Empty for no limit.' },
+  {
+    name: 'names',
+    label: namesLabel,
+    value: namesQuota?.toString(),
+    type: 'number',
+    min: 1,
+    optional: true,
+    hint: 'Leave empty for no limit.',
+  },
 ];
 
 const editQuota = ({ path, ...limits }: Limits) =>
@@ -167,10 +175,10 @@ function Keys({ users }: { users: Schema<'User'>[] }) {
             kind="small"
             onClick={() => show({ title: `Policy of ${accessKey}`, text: <Command text={policy} label="Copy the policy" /> })}
           >
-            Narrowed by a policy
+            Restricted by a policy
           </Button>
         ) : (
-          'All rights of the user'
+          'All permissions of the user'
         ),
     ],
     ['Created', (key) => moment(key.created) + (key.creator ? ` by ${key.creator}` : ''), 'minor'],
@@ -227,7 +235,7 @@ export function People() {
   const largestFirst = <Row extends Schema<'Owner'>>(rows: Row[]) => rows.toSorted((a, b) => b.logical - a.logical);
   return (
     <>
-      <PageHead title="People" note="The owners of files, their keys, and the limits and rights of their buckets." />
+      <PageHead title="People" note="The owners of files, their access keys, and the quotas and permissions of their buckets." />
       <div class="columns two">
         <Card title="Users">
           <Loaded of={people}>

@@ -109,7 +109,7 @@ export function Certificates() {
   const page = usePoll('certificates', { offset, limit }, 10_000);
   const rotation = page.data?.rotationStartedMs;
   return (
-    <Card title="Certificates" note={rotation ? `A rotation of the root began on ${moment(rotation)}` : undefined}>
+    <Card title="Certificates" note={rotation ? `A rotation of the root CA began on ${moment(rotation)}` : undefined}>
       <Loaded of={page}>
         {({ certificates }) => (
           <Table columns={CERTIFICATES} rows={certificates} rowKey={(it) => it.serial} empty="No certificates are in use." />

@@ -27,8 +27,10 @@ const SCOPES: Option[] = [
   ['all', 'All'],
 ];
 const LISTED_CHANGES = 20;
-const ONLY_ROOT = 'This key affects rights or the safety of data, so the console may not change it. Run the command as root on a manager.';
-const BY_HAND = 'Only a cluster from `ozone init` stores settings. Edit `ozone-site.xml` on each host, or pass `--set` to `ozone up`.';
+const ONLY_ROOT =
+  'This setting affects permissions or the safety of data, so the console may not change it. Run the command as root on a manager.';
+const BY_HAND =
+  'Only a cluster that was created by `ozone init` stores settings. Edit `ozone-site.xml` on each host, or pass `--set` to `ozone up`.';
 const shown = (value?: string | null) => (value ? <code>{value}</code> : <span class="muted">{value === '' ? 'Empty' : 'Default'}</span>);
 
 /** A form without the field `value` returns the key to its default. */

@@ -45,8 +45,8 @@ const add = () =>
     title: 'Add a user',
     text: 'The user gets a private bucket, and keys for S3 and this console.',
     fields: [
-      { name: 'user', label: 'Name', hint: 'For mounts, the name of the account.' },
-      { name: 'bucket', label: 'Bucket', optional: true, hint: 'Empty for the name of the user.' },
+      { name: 'user', label: 'Name', hint: 'To use mounts, this must be the name of the Unix account.' },
+      { name: 'bucket', label: 'Bucket', optional: true, hint: 'Leave empty to use the name of the user.' },
     ],
     command: ({ user, bucket }) => shell`ozone user add ${user.trim()}` + flags({ bucket: bucket.trim() }),
     confirm: 'Add',
@@ -70,7 +70,7 @@ function MadeKeys({ user }: { user: string }) {
   ];
   return (
     <Loaded of={usePoll('people/keys', { user, madeForOthers: true }, 10_000)}>
-      {(keys) => <Table compact columns={columns} rows={keys} rowKey={(key) => key.accessKey} empty="It has made none." />}
+      {(keys) => <Table compact columns={columns} rows={keys} rowKey={(key) => key.accessKey} empty="The user has created none." />}
     </Loaded>
   );
 }
@@ -87,8 +87,8 @@ const disable = ({ name }: User) =>
     title: `Disable ${name}`,
     text: (
       <>
-        <p>All interfaces then refuse the user. The data, keys and certificates stay.</p>
-        <p>The user may know the secrets of the keys that it has made for others:</p>
+        <p>The user is blocked on all interfaces. The data, access keys and certificates are not deleted.</p>
+        <p>The user may know the secrets of the access keys that they created for other users:</p>
         <MadeKeys user={name} />
       </>
     ),
@@ -108,7 +108,7 @@ const switchVerb = (user: User) => (user.isDisabled ? 'Enable' : 'Disable');
 const editQuota = (user: User) =>
   ask({
     title: `Quota of ${user.name}`,
-    text: 'It limits the sum of all buckets that the user owns.',
+    text: 'The quota applies to all buckets that the user owns, taken together.',
     fields: quotaFields(user, 'Files and directories'),
     command: ({ space, names }) => shell`ozone user quota ${user.name} --space ${asArgument(space) || 'none'} --names ${names || 'none'}`,
     confirm: 'Save',
@@ -156,7 +156,7 @@ export function Users() {
   const page = usePoll('users', { after: starts.at(-1) }, 10_000);
   return (
     <>
-      <PageHead title="Users" note="Everyone who was added, or has a key or a certificate.">
+      <PageHead title="Users" note="Everyone who was added, or has an access key or a certificate.">
         <Button icon="plus" kind="primary" onClick={add}>
           Add a user
         </Button>

@@ -152,7 +152,7 @@ export const SIGN_IN = {
     <>
       <Issuers />
       <p>
-        Use a console key. <code>ozone s3 createkey --console</code> makes one.
+        Use an access key for the console. <code>ozone s3 createkey --console</code> creates one.
       </p>
     </>
   ),

@@ -9,7 +9,8 @@ import type { Place } from './place.ts';
 
 const CONFLICT = 409;
 const NO_SPACE = 507;
-export const VERSIONS_STAY = 'The versions stay. While versioning is suspended, a version that was written without versioning is lost.';
+export const VERSIONS_STAY =
+  'The versions stay. If versioning is suspended, however, a version that was written without versioning is lost.';
 
 /** `parent` is the place of a new entry. */
 export const nameField = (value: string, parent?: Place) => ({
@@ -121,7 +122,7 @@ export const takeSnapshot = ({ bucket }: Place) =>
 export const deleteSnapshot = ({ bucket, snapshot }: Place) =>
   ask({
     title: `Delete the snapshot ${snapshot}`,
-    text: 'Files that only this snapshot has are lost for good.',
+    text: 'Files that exist only in this snapshot are lost permanently.',
     command: () => shell`ozone sh snapshot delete ${bucket} ${snapshot}`,
     confirm: 'Delete snapshot',
     danger: true,

@@ -19,14 +19,14 @@ const pathOf = (place: Place, { name, id }: Row) => place.child(name) + (id ? ''
 function summary(verb: string, { changed, skipped, firstSkipped, older }: Schema<'Undeleted'>) {
   const done = `${verb} ${counted(changed, 'name')}.`;
   if (skipped) throw new Error(`${done} Skipped ${counted(skipped, 'name')}. ${firstSkipped}`);
-  return older ? `${done} Left ${counted(older, 'name')} of other deletions.` : done;
+  return older ? `${done} Skipped ${counted(older, 'name')} from other deletions.` : done;
 }
 
 function restore(place: Place, row: Row) {
   const [path, { id }] = [pathOf(place, row), row];
   return ask({
     title: `Restore ${row.name}`,
-    text: `${id ? 'The file comes' : 'The files of its latest deletion come'} back. Nothing is overwritten.`,
+    text: `${id ? 'The file is' : 'The files from the most recent deletion in this directory are'} restored. Nothing is overwritten.`,
     fields: [nameField(row.name)],
     command: ({ name }) => shell`ozone undelete ${path}` + flags({ id, to: name !== row.name && place.child(name) }),
     confirm: 'Restore',
@@ -39,7 +39,7 @@ function purge(place: Place, row: Row) {
   const [path, { id }] = [pathOf(place, row), row];
   return ask({
     title: `Purge ${row.name}`,
-    text: `${id ? 'This deleted file' : 'All that is kept of this directory'} can no longer be restored.`,
+    text: `${id ? 'This deleted file' : 'The deleted files of this directory'} can no longer be restored.`,
     command: () => shell`ozone undelete --purge ${path}` + flags({ id }),
     confirm: 'Purge',
     danger: true,
@@ -85,7 +85,7 @@ export function Deleted({ place, prefix }: { place: Place; prefix?: string }) {
           <Table compact columns={columns} rows={entries} rowKey={(row) => `${row.id} ${row.name}`} empty="No deleted file is kept here." />
           {!isComplete && (
             <p class="muted">
-              More is kept here: <code>ozone undelete --list</code> shows all.
+              There are more recoverable files here. <code>ozone undelete --list</code> shows all of them.
             </p>
           )}
         </>

@@ -48,7 +48,7 @@ export function Preview({ place, name, entry }: { place: Place; name: string; en
   const facts = [
     entry && `${size(entry.size)} · ${entry.owner} · ${moment(entry.modified)}`,
     place.snapshot && `in the snapshot ${place.snapshot}`,
-    !isImage && (entry?.size ?? 0) > PREVIEW_BYTES && `the preview has the first ${size(PREVIEW_BYTES)}`,
+    !isImage && (entry?.size ?? 0) > PREVIEW_BYTES && `the preview shows the first ${size(PREVIEW_BYTES)}`,
   ];
   const View = isImage ? Picture : Text;
   return (

@@ -43,12 +43,12 @@ function Plan({ place, path, preview: { changes, more } }: { place: Place; path:
       </div>
       {more && (
         <p class="muted">
-          There may be further changes. The command lists all with <code>--dry-run</code>.
+          There may be more changes. To list all of them, run the command with <code>--dry-run</code>.
         </p>
       )}
       {job?.state === 'RUNNING' && (
         <p role="status">
-          The restore from {job.snapshot} has made {counted(job.changed, 'change')}. It continues without this page.
+          The restore from {job.snapshot} has made {counted(job.changed, 'change')}. It continues if you leave this page.
         </p>
       )}
     </>

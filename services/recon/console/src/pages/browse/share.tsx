@@ -11,7 +11,7 @@ function showLink(name: string, { token, expires, origin }: Schema<'ShareLink'>)
     title: `Link to ${name}`,
     text: (
       <>
-        <p>It works until {moment(expires)}. To end it earlier, delete the key with which you have signed in.</p>
+        <p>It works until {moment(expires)}. To revoke it earlier, delete the access key that you signed in with.</p>
         <Command text={url} label="Copy the link" />
       </>
     ),

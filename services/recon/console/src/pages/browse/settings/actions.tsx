@@ -12,7 +12,7 @@ import type { Place } from '../place.ts';
 export type Bucket = Reply<'bucket'>;
 
 export const DEFAULT = 'The default of the cluster';
-const KEY_HINT = 'A key of "ozone admin encryption". Empty for the default key.';
+const KEY_HINT = 'The name of a key from "ozone admin encryption". Leave empty for the default key.';
 
 export function redundancyName(redundancy: string) {
   const [, data, parity] = redundancy.split('-');
@@ -101,7 +101,7 @@ export const editRedundancy = (path: string, bucket: Bucket) =>
         label: 'Redundancy',
         value: bucket.redundancy ?? 'THREE',
         options: REDUNDANCIES,
-        hint: 'Erasure coding 6+3 needs nine datanodes, and survives the loss of three. One copy survives no loss.',
+        hint: 'Erasure coding 6+3 needs nine datanodes, and survives the loss of three. A single copy is lost if its datanode fails.',
       },
     ],
     command: ({ redundancy }) => shell`ozone sh bucket set-replication-config ${path} --replication ${redundancy}`,
@@ -145,7 +145,7 @@ export const editLock = (path: string, { objectLock, retention }: Bucket) =>
           ['governance', 'Governance'],
           ['compliance', 'Compliance'],
         ],
-        hint: 'Owners and administrators can end governance early. No user can end compliance early.',
+        hint: 'Owners and administrators can end a governance retention early. Nobody can end a compliance retention early.',
       },
       { ...countField('period', 'Period', retention?.years || retention?.days), min: 1, optional: false, when: ({ mode }) => mode },
       {
@@ -175,14 +175,20 @@ const isBlank = (values: Values) => !Object.values(values).some(Boolean);
 export const editSchedule = (path: string, { schedule: old }: Bucket) =>
   ask({
     title: `Snapshot schedule of ${path}`,
-    text: 'Scheduled snapshots beyond these counts are deleted, unless they are held. Empty all fields to end the schedule and keep its snapshots.',
+    text: 'Scheduled snapshots beyond these counts are deleted, unless they are held. Clear all fields to end the schedule and keep its snapshots.',
     fields: [
       countField('hourly', 'Hourly snapshots', old?.hourly || null),
       countField('daily', 'Daily snapshots', old?.daily || null),
       countField('weekly', 'Weekly snapshots', old?.weekly || null),
       { name: 'every', label: 'Further interval', value: old?.every ?? '', optional: true, half: true, hint: 'Such as 15m.' },
       { ...countField('keep', 'Snapshots at that interval', old?.keep || null), optional: false, half: false, when: ({ every }) => every },
-      { name: 'hold', label: 'Hold', value: old?.hold ?? '', optional: true, hint: 'Such as 7d. No user can delete a snapshot earlier.' },
+      {
+        name: 'hold',
+        label: 'Hold',
+        value: old?.hold ?? '',
+        optional: true,
+        hint: 'For example 7d. Nobody can delete a snapshot before it is this old.',
+      },
     ],
     command: (values) => shell`ozone sh snapshot schedule ${isBlank(values) ? 'remove' : 'set'} ${path}` + flags(values),
     confirm: 'Save',
@@ -201,7 +207,7 @@ export const editPolicy = (path: string) =>
     show({
       title: `Policy of ${path}`,
       wide: true,
-      text: policy.isPublic ? <p class="obstacle">This bucket is public: its policy admits requests without a key.</p> : null,
+      text: policy.isPublic ? <p class="obstacle">This bucket is public: its policy allows requests without an access key.</p> : null,
       fields: [
         {
           name: 'document',

@@ -75,7 +75,7 @@ function Grantees({ path }: { path: string }) {
   return (
     <Card
       title="Who may use it"
-      note="Administrators may too, and files can have their own rights. ozone user explain decides a single case"
+      note="Administrators also have access, and files can have their own permissions. Use ozone user explain to check a specific case"
     >
       {error && <Empty>{error.status === 403 ? 'Only the owner of the bucket sees this.' : sentence(error.message)}</Empty>}
       {!error && data && (
@@ -84,7 +84,7 @@ function Grantees({ path }: { path: string }) {
           columns={[
             ['Who', ({ name }) => <strong>{name}</strong>],
             ['By', ({ rule }) => rule],
-            ['Refused all the same', ({ refusal }) => (refusal ? sentence(refusal) : '–')],
+            ['Denied despite the grant', ({ refusal }) => (refusal ? sentence(refusal) : '–')],
           ]}
           rows={data.grantees}
           rowKey={(row) => `${data.grantees.indexOf(row)}`}
@@ -110,7 +110,7 @@ function Mirrors({ path, bucket: { incomingMirror: incoming, outgoingMirrors: ou
       {incoming && <Command text={shell`ozone mirror status ${path}`} />}
       {outgoing?.map(({ id, asOf }) => (
         <p class="footnote">
-          The source of the mirror <code>{id}</code>, which holds the snapshot of {moment(asOf)}.
+          The source of the mirror <code>{id}</code>, which holds the snapshot taken on {moment(asOf)}.
         </p>
       ))}
       {!outgoing && <Empty>You may not see whether a mirror copies this bucket.</Empty>}

@@ -35,7 +35,7 @@ function editRule(path: string, { lifecycle, isObjectStore }: Bucket, old?: Opti
     text: 'The rule also applies to the existing files. Ages are in days. A conversion erasure-codes the data, and moves it off SSDs.',
     fields: [
       { name: 'rule', label: 'Name', half: true, when: () => !old },
-      { name: 'prefix', label: 'Prefix', value: old?.prefix ?? '', optional: true, half: !old, hint: 'Empty for all files.' },
+      { name: 'prefix', label: 'Prefix', value: old?.prefix ?? '', optional: true, half: !old, hint: 'Leave empty for all files.' },
       countField('expire', 'Delete files after', old?.expire),
       countField('transition', 'Convert files after', old?.transition),
       { ...countField('expireNoncurrent', 'Delete old versions after', old?.expireNoncurrent), when },
