@@ -333,7 +333,7 @@ fn an_empty_directory_is_listed() {
         ..bucket
     };
     om.call(unlink(inside, "key", false, None));
-    assert_eq!(list(&om, "", "", "", 10), ["empty/", "implied/"]);
+    assert_eq!(list(&om, "", "", "", 10), ["empty/", "implied/", "pipe"]);
 }
 
 #[test]

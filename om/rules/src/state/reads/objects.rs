@@ -311,6 +311,10 @@ impl PageBuilder<'_> {
     }
 
     fn offer_prefix(&mut self, group: Vec<u8>) -> Result<Flow> {
+        // A delimiter can be a part of an escape, and `has_passed` then misses the further keys of a listed prefix.
+        if !self.from.is_empty() && prefix_end(&group) == self.from {
+            return Ok(Flow::Continue);
+        }
         let text = String::from_utf8_lossy(&group).into_owned();
         if !self.reserve(&text) {
             return Ok(Flow::Stop);
