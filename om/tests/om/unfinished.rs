@@ -343,7 +343,10 @@ fn a_file_gets_the_default_retention_after_its_last_finish_and_cannot_be_removed
                 ..Default::default()
             });
             for body in [unlink("file"), link] {
-                assert_eq!(it.om.call(body).status(), Status::PermissionDenied);
+                assert_eq!(
+                    it.om.call_as(it.session, body).status(),
+                    Status::PermissionDenied
+                );
             }
         }
         it.finish_or_lock(&file, true);

@@ -170,7 +170,7 @@ fn two_dead_members_keep_their_container_unclosed_until_it_is_abandoned() {
         &cluster,
         &format!("datanode decommission {}", dead.join(" ")),
     );
-    // The container has all its copies, and nothing else holds the drains up.
+    // In this state, the container has all its copies.
     await_value(
         &cluster,
         info,
@@ -178,17 +178,17 @@ fn two_dead_members_keep_their_container_unclosed_until_it_is_abandoned() {
         "QUASI_CLOSED_STUCK",
     );
     let progress = list(&cluster, "datanode status decommission");
-    let unclosed = progress
-        .iter()
-        .map(|it| &it["metrics"]["numOfUnclosedContainers"]);
-    assert_eq!(Vec::from_iter(unclosed), [1, 1], "{progress:?}");
+    assert_eq!(progress.len(), 2);
+    for drain in &progress {
+        let unclosed = drain["containers"]["UnClosed"].as_array().unwrap();
+        assert!(unclosed.contains(&1.into()), "{drain}");
+    }
 
     admin(&cluster, "container abandon --force 1");
     await_value(&cluster, info, "/containerInfo/healthState", "HEALTHY");
     await_value(&cluster, info, "/containerInfo/state", "CLOSED");
-    for id in &dead {
-        await_node(&cluster, id, "opState", "DECOMMISSIONED");
-    }
+    // The pipeline also has a container that was never written.
+    super::stripes::finish_decommission(&cluster, &dead);
     assert_files(&cluster, "bucket", 0..1);
 }
 

@@ -108,7 +108,7 @@ fn await_state(cluster: &Daemons, node: &str, state: &str) {
 }
 
 /// Ends the decommission of dead datanodes. SCM cannot know that an open container which has lost its quorum was never written.
-fn finish_decommission(cluster: &Daemons, dead: &[String]) {
+pub(super) fn finish_decommission(cluster: &Daemons, dead: &[String]) {
     wait_for(TIMEOUT, || {
         let status = admin(cluster, "datanode status decommission");
         let lists = status
