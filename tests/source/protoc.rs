@@ -10,7 +10,7 @@ use crate::root;
 #[test]
 fn protoc_compiles_every_protocol_file() {
     let is_protocol = |path: &Path| path.extension().is_some_and(|it| it == "proto");
-    let files = ["proto", "libs", "csi"]
+    let files = ["proto", "libs", "services/csi"]
         .map(|dir| find(&root().join(dir), &is_protocol))
         .concat();
     let mut protoc = Command::new("protoc");

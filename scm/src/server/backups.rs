@@ -38,7 +38,7 @@ pub(super) fn open(
         cluster_id: identity.cluster_id.clone(),
         created_ms: identity.c_time,
         dirs: dirs(layout),
-        tables: crate::TABLES,
+        tables: crate::state::tables::ALL,
         group,
         state: Box::new(move || {
             let model = store.model();
