@@ -144,7 +144,7 @@ fn short(name: &str) -> &str {
 fn violations(crate_name: &str, uses: &[String], ours: &[String]) -> Vec<String> {
     let mut found = Vec::new();
     for used in uses.iter().filter(|used| !BUILD.contains(&short(used))) {
-        if ours.iter().any(|name| name == short(used)) {
+        if used.starts_with("ozone") && ours.iter().any(|name| name == short(used)) {
             let allowed = allowed(crate_name);
             let is_basic = BASICS.contains(&short(used)) && !BASICS.contains(&crate_name);
             let layer = if is_basic { "common" } else { short(used) };
@@ -175,7 +175,7 @@ fn no_crate_depends_past_its_layer() {
 
 #[test]
 fn a_dependency_past_its_layer_is_found() {
-    let ours = ["om", "scm", "client", "proto", "kv", "raft"].map(str::to_owned);
+    let ours = ["om", "scm", "client", "proto", "kv", "raft", "http"].map(str::to_owned);
     let found = |name: &str, used: &str| violations(name, &[used.to_owned()], &ours).len();
     assert_eq!(found("om", "ozone-scm"), 1);
     assert_eq!(found("fs", "ozone-proto"), 1);
@@ -185,6 +185,8 @@ fn a_dependency_past_its_layer_is_found() {
     assert_eq!(found("model", "ozone-kv"), 1);
     assert_eq!(found("raft", "ozone-kv"), 1);
     assert_eq!(found("om", "rocksdb"), 1);
+    assert_eq!(found("config", "ozone-http"), 1);
+    assert_eq!(found("config", "http"), 0);
     assert_eq!(found("om", "ozone-kv"), 0);
     assert_eq!(found("kv", "rocksdb"), 0);
     assert_eq!(found("tests", "ozone-om"), 1);

@@ -8,9 +8,9 @@ use super::{product_sources, root};
 #[test]
 fn the_code_records_exactly_the_metrics_of_the_table() {
     let table = fs::read_to_string(root().join("libs/telemetry/src/metric/mod.rs")).unwrap();
-    // The unit tests of that crate record metrics of their own.
+    // The unit tests of that crate and of the HTTP server record metrics of their own.
     let sources = product_sources(&|path| {
-        !path.starts_with("libs/telemetry/")
+        !(path.starts_with("libs/telemetry/") || path == "libs/http/src/lib.rs")
             || path == "libs/telemetry/src/audit.rs"
             || path == "libs/telemetry/src/metric/process.rs"
     });
