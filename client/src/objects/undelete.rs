@@ -79,7 +79,12 @@ impl DeletedFilter {
         has_new_path: bool,
     ) -> UndeleteChoice {
         self.apply(path, &mut entries);
-        entries.dedup_by(|older, newer| older.path == newer.path);
+        entries.dedup_by(|older, newer| {
+            if is_content_of_marker(older, newer) {
+                (newer.id, newer.size) = (older.id, older.size);
+            }
+            older.path == newer.path
+        });
         entries.retain(|it| !it.is_replaced || has_new_path || is_at(it, path));
         // A directory that is back still marks its deletion as the latest, so a repeated undelete adds nothing.
         let start_ms = self.since_ms.unwrap_or_else(|| start_of_latest(&entries));
@@ -143,6 +148,16 @@ impl DeletedFilter {
 fn is_at(entry: &DeletedEntry, path: &str) -> bool {
     let name = entry.path.strip_suffix(b"/").unwrap_or(&entry.path);
     name == path.trim_matches('/').as_bytes() || entry.path == path.as_bytes()
+}
+
+/// Whether `older` has the content of the empty marker `newer`. A mount removes the content of a key that ends with a slash
+/// first, which leaves an empty marker, and then the directory.
+fn is_content_of_marker(older: &DeletedEntry, newer: &DeletedEntry) -> bool {
+    older.path == newer.path
+        && newer.path.ends_with(b"/")
+        && older.is_replaced
+        && newer.size == 0
+        && newer.deleted_ms.saturating_sub(older.deleted_ms) <= PAUSE_MS
 }
 
 /// Returns the path of the database, if the entry has the name of a log of SQLite.

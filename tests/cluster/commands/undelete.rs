@@ -359,3 +359,25 @@ fn rm_rf_of_a_bucket_leaves_the_bucket_with_its_recoverable_files() {
         fs::remove_dir(&dir).unwrap();
     }
 }
+
+#[test]
+fn the_keys_that_a_mount_removes_under_escaped_names_come_back() {
+    let cluster = shared();
+    let (work, dir) = create_bucket(&cluster, "obs");
+    let s3 = S3::of(&cluster, "root");
+    fs::create_dir(dir.join("d")).unwrap();
+    File::open(cluster.mountpoint())
+        .unwrap()
+        .sync_all()
+        .unwrap();
+    let keys =
+        ["d//x", "d/p", "d/p/c", "d/slash/", "d/slash/below"].map(|it| format!("/{work}/{it}"));
+    for key in &keys {
+        assert_eq!(s3.call("PUT", key, key.as_bytes()).status, 200);
+    }
+    run(&dir, "rm", &["-r", "d"]);
+    undelete(&cluster, &format!("/s3v/{work}/d"));
+    for key in &keys {
+        assert_eq!(s3.call("GET", key, b"").body, key.as_bytes(), "{key}");
+    }
+}

@@ -305,10 +305,19 @@ impl Restore<'_> {
         path: &[u8],
         (entry, row): (&KeptFileRow, &InodeRow),
     ) -> Result<(), Stop> {
-        let has_directory =
-            markers::is_directory(path, row) || entry.markers.iter().any(|it| *it != 0);
-        for prefix in markers::prefixes(path) {
+        let has_escapes = apply.command.layout.has(Feature::EscapedNames);
+        for (depth, prefix) in markers::prefixes(path).enumerate() {
             let name = markers::above(prefix);
+            // The key before an empty part, as in `a//b`, is the marker of a directory.
+            if has_escapes && name.ends_with(b"/") {
+                continue;
+            }
+            // A directory further up says nothing about this prefix.
+            let mut own = entry
+                .markers
+                .iter()
+                .skip(if has_escapes { depth } else { 0 });
+            let has_directory = markers::is_directory(path, row) || own.any(|it| *it != 0);
             if let Some(live) = namespace::child(apply, &self.root, name)?
                 && (has_directory || self.to.is_some() || !live.row.predates(entry))
                 && !prefixes::has_names(apply, &self.root, prefix, None)?
