@@ -123,7 +123,7 @@ await runSteps({
 
   async 'Settings names the remedy on a cluster that stores none'(tab) {
     await tab.link('Settings').click();
-    await tab.see('Only a cluster from ozone init stores settings');
+    await tab.see('Only a cluster that was created by ozone init stores settings');
   },
 
   async 'Events has the election of the OM'(tab) {

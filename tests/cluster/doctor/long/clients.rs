@@ -68,7 +68,7 @@ fn a_paused_writer_is_named_when_scheduled_snapshots_lack_its_changes() {
         }
     };
     let path = mount.path().to_str().unwrap();
-    let phrases = ["Scheduled snapshots", path, "silent"];
+    let phrases = ["Scheduled snapshots", path, "unresponsive"];
     doctor.cures(&doctor.finds_during("job_postponed", &phrases, pause_again));
     mount.signal(Signal::SIGCONT);
 }
