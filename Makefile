@@ -123,12 +123,12 @@ docs: setup
 
 deny:
 	@scripts/setup.sh deny
-	cargo deny --config .config/deny.toml --all-features check bans licenses sources
+	cargo deny --all-features check --config .config/deny.toml bans licenses sources
 
 # Not part of the tests: it downloads RustSec's database, so its result changes without a commit.
 advisories:
 	@scripts/setup.sh deny
-	cargo deny --config .config/deny.toml --all-features check advisories
+	cargo deny --all-features check --config .config/deny.toml advisories
 
 check: setup lint
 	cargo test --workspace --lib --bins
