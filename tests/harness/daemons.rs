@@ -244,7 +244,9 @@ impl Daemons {
         self.start_one(Daemon::Scm);
         let [join, root] =
             ["join.pem", "shell.pem"].map(|name| self.dir().join(name).display().to_string());
-        self.succeed(&["admin", "cert", "join", "--as=om,datanode", &join]);
+        // The servers of a test network reach SCM from another address than their own.
+        let roles = "--as=om,datanode";
+        self.succeed(&["admin", "cert", "join", roles, "--host=*", &join]);
         self.succeed(&["admin", "cert", "client", "root", &root]);
         self.set("ozone.security.join.certificate.file", &join);
         self.set("ozone.security.client.certificate.file", &root);
